@@ -10,6 +10,7 @@
 //!     wal/               the log (or --wal-dir)
 //!       wal.lock         held by the running process
 //!     store.redb         the backend
+//!     snap/db/           a directory, so that etcd can't start here
 //!   member.removed/      the data of a member that the cluster removed
 //!   staged/, previous/   a restore that waits for the next start, and the data that one has replaced
 //! ```
@@ -26,6 +27,7 @@ mod permissions;
 mod removed_member;
 mod superseded;
 
+use quorate_etcdfile::wal::is_segment;
 use quorate_types::ClusterId;
 use std::fs::File;
 use std::io;
@@ -90,16 +92,20 @@ impl Paths {
 
     /// Refuses directories of another owner and data of etcd. Reads only.
     pub fn check(&self) -> Result<(), Error> {
+        self.check_owners()?;
+        self.refuse_etcd()
+    }
+
+    pub fn check_owners(&self) -> Result<(), Error> {
         permissions::check_configured(&self.root)?;
         // `fixtures` holds the certificates that the member generates for itself.
         for created in [&self.member, &self.root.join("fixtures")] {
             permissions::check_owner(created)?;
         }
         match self.wal_kind() {
-            DirKind::Configured => permissions::check_configured(&self.wal)?,
-            DirKind::Created => permissions::check_owner(&self.wal)?,
+            DirKind::Configured => permissions::check_configured(&self.wal),
+            DirKind::Created => permissions::check_owner(&self.wal),
         }
-        self.refuse_etcd()
     }
 
     pub fn has_marker(&self, name: &str) -> bool {
@@ -127,16 +133,12 @@ impl Paths {
     /// etcd keeps `member/snap/db` (bbolt) and names its log segments `<16 hex>-<16 hex>.wal`.
     fn refuse_etcd(&self) -> Result<(), Error> {
         let db = self.member.join("snap/db");
-        // An etcd that was started here by mistake creates its database, fails to read our log, and exits.
+        // Beside the data of an earlier release, an etcd that was started by mistake has created its database, has failed
+        // to read our log, and has exited.
         let is_ours = self.identity.exists();
-        if db.exists() && !is_ours {
+        if db.is_file() && !is_ours {
             return Err(Error::Foreign { path: db });
         }
-        let is_segment = |name: &str| {
-            let stem = name.strip_suffix(".wal").and_then(|stem| stem.split_once('-'));
-            let hex = |part: &str| part.len() == 16 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-            stem.is_some_and(|(sequence, index)| hex(sequence) && hex(index))
-        };
         match entries(&self.wal)?.into_iter().find(|name| is_segment(name)) {
             Some(_) if is_ours => Err(Error::SharedWithEtcd {
                 member: self.member.clone(),
@@ -147,6 +149,11 @@ impl Paths {
             }),
             None => Ok(()),
         }
+    }
+
+    /// Whether the directory has files of etcd, and no member of ours.
+    pub fn holds_etcd(&self) -> bool {
+        matches!(self.refuse_etcd(), Err(Error::Foreign { .. }))
     }
 
     fn has_log(&self) -> Result<bool, Error> {
@@ -406,6 +413,21 @@ impl DataDir {
     /// Writes the identity file durably. A new member does this before it writes any data.
     pub fn write_record(&self, record: &Record) -> Result<(), Error> {
         self.paths.write_identity(record)
+    }
+
+    /// Puts a directory in the place of etcd's database. Otherwise an etcd that is started here by mistake, and finds no
+    /// log, would found an empty cluster. Unlike a file, a directory also fails the scripts that copy the database as a
+    /// backup. Installers take the path for the sign of a member that has joined.
+    pub fn keep_etcd_out(&self) -> Result<(), Error> {
+        let database = self.paths.member.join("snap/db");
+        if database.symlink_metadata().is_ok() {
+            return Ok(());
+        }
+        let owner = crate::owner::Owner::of(&self.paths.member);
+        permissions::create_dir(&database, DirKind::Created, false, |_| false)?;
+        // A failure leaves directories of root, which the member never opens.
+        let _ = owner.map(|owner| owner.chown(&self.paths.member.join("snap")));
+        Ok(())
     }
 
     /// Counts this start durably, before the member sends anything to its peers.

@@ -34,10 +34,15 @@ pub type Sink<'a> = &'a mut dyn FnMut(Part) -> ControlFlow<()>;
 
 /// Writes the file in pieces. Ends early when the sink wants no more.
 pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
+    write_with(store, |_| (), sink)
+}
+
+fn write_with(store: &Store, adjust: impl FnOnce(&mut Tables), sink: Sink<'_>) -> Result<(), Error> {
     // Include everything that was acknowledged before the call.
     store.flush()?;
     let image = store.image()?;
-    let tables = tables(&image)?;
+    let mut tables = tables(&image)?;
+    adjust(&mut tables);
     let mut counting = Writer::counting();
     tables.write(&mut counting, |writer| versions(&image, writer, None))?;
     v2_buckets(&image, &mut counting, None)?;
@@ -93,8 +98,17 @@ pub(crate) fn copy_store(from: &Store, to: &Store, applier: &mut Applier) -> Res
 
 /// Writes the file to a disk, without the hash that follows it in a response. Blocks.
 pub fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()> {
+    write_adjusted_to(store, |_| (), out)
+}
+
+/// [`write_to`], with changes to all but the keys.
+pub(crate) fn write_adjusted_to(
+    store: &Store,
+    adjust: impl FnOnce(&mut Tables),
+    out: &mut impl Write,
+) -> anyhow::Result<()> {
     let mut failed = None;
-    write(store, &mut |part| match part {
+    write_with(store, adjust, &mut |part| match part {
         Part::Size(_) => ControlFlow::Continue(()),
         Part::Piece(piece) => match out.write_all(&piece) {
             Ok(()) => ControlFlow::Continue(()),
@@ -225,7 +239,7 @@ fn tables(image: &Image) -> Result<Tables, Error> {
         auth: contents.auth,
         applied: image.applied().map_or((0, 0), |applied| (applied.index, applied.term)),
         compacted: Some(image.compacted()).filter(|compacted| *compacted > 0),
-        storage_version: version::STORAGE_VERSION.to_owned(),
+        storage_version: Some(version::STORAGE_VERSION.to_owned()),
     })
 }
 

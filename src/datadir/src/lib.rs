@@ -6,12 +6,14 @@
 //! * [`open`] — opens store and log, and checks that they belong together;
 //! * [`offline`] — checks, repairs and defragments a stopped member;
 //! * [`restore`] — creates a directory from a snapshot or from a stopped member; [`export`] — writes a snapshot;
+//! * [`convert`] — replaces etcd's data with ours in the same directory, and ours with etcd's;
 //! * [`owner`] — gives the files that root creates to the member's user;
 //! * [`initial_cluster`] — the founders and their ids; [`addresses`] — compares their URLs.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod addresses;
+pub mod convert;
 mod dir;
 pub mod export;
 pub mod initial_cluster;

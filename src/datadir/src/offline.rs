@@ -80,7 +80,7 @@ impl Fix {
 
 impl Location {
     /// The paths of a stopped member whose files may be corrupt.
-    fn stopped(&self) -> anyhow::Result<Paths> {
+    pub(crate) fn stopped(&self) -> anyhow::Result<Paths> {
         refuse_running(&self.data_dir)?;
         let paths = Paths::new(&self.data_dir, self.wal_dir.as_deref());
         paths.check()?;
@@ -119,7 +119,7 @@ fn own_files(paths: &Paths) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Runs `change`, and gives the files that it creates to the owner of `member/`, also if it fails. The data directory
 /// itself does not tell the user, because it may be a volume of root.
-fn keeping_owner<T>(paths: &Paths, change: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub(crate) fn keeping_owner<T>(paths: &Paths, change: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let Some(owner) = Owner::of(&paths.member) else {
         return change();
     };
@@ -143,7 +143,7 @@ fn move_to_backup(path: &Path, dir: &Path, kind: &str) -> anyhow::Result<PathBuf
 }
 
 /// Renames durably.
-fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::rename(from, to).with_context(|| format!("rename {} to {}", from.display(), to.display()))?;
     [to, from].into_iter().filter_map(Path::parent).try_for_each(sync_dir)
 }
@@ -155,7 +155,7 @@ pub(crate) fn sync_dir(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Opens a store without changing its file.
-fn open_on_overlay(file: Overlay, check_all: bool) -> Result<(Store, Applier), quorate_store::Error> {
+pub(crate) fn open_on_overlay(file: Overlay, check_all: bool) -> Result<(Store, Applier), quorate_store::Error> {
     let mut options = quorate_store::Options {
         background_compaction: false,
         ..Default::default()

@@ -84,7 +84,7 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
 /// Refuses to create a store for a restored member, because its first data are in no log.
 pub(crate) fn check_store_exists(path: &Path, record: &Record) -> Result<(), Mismatch> {
     // Earlier releases did not record a restore. But it leaves the store's reserve file, and no log.
-    let is_restored = record.history.is_restored() || !record.log_made && path.with_extension("redb.reserve").exists();
+    let is_restored = record.began_with_data() || !record.log_made && path.with_extension("redb.reserve").exists();
     if is_restored && matches!(path.try_exists(), Ok(false)) {
         return Err(Mismatch::StoreLost { store: path.to_owned() });
     }
@@ -101,7 +101,7 @@ pub(crate) fn check_store(store: &Store, path: &Path, record: &Record) -> Result
         .is_some_and(|found| found != record.incarnation);
     let has_other_id = sole_member(store).is_some_and(|(id, found)| id != member && found == Some(record.incarnation));
     match store.cluster_id() {
-        None if record.history.is_restored() => Err(Mismatch::StoreLost { store: path }),
+        None if record.began_with_data() => Err(Mismatch::StoreLost { store: path }),
         Some(found) if found != own => Err(Mismatch::OtherCluster {
             store: path,
             found,

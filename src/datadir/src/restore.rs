@@ -39,6 +39,7 @@ use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId, url};
 
 use crate::addresses::system_resolve;
+use crate::convert::Survey;
 use crate::dir::RESTORING;
 use crate::initial_cluster::{self, InitialCluster};
 use crate::owner::{self, Owner};
@@ -190,8 +191,9 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
             tree.bump(tree.index().saturating_add(bump));
         }
     }
-    let mut warnings = source.etcd.as_ref().map_or_else(Vec::new, |etcd| etcd.warnings.clone());
-    let settings = &settings.inherit(&source.database.cluster, &mut warnings);
+    let mut warnings = source.warnings().to_vec();
+    warnings.extend(source.etcd.as_ref().and_then(|etcd| etcd.undecided_entries.clone()));
+    let settings = &settings.inherit(&source.database.cluster, &mut warnings)?;
     if settings.without_auth {
         database::switch_auth_off(&mut source.database.system_tables);
     }
@@ -263,7 +265,7 @@ impl Destination {
 }
 
 /// Checked data, not yet copied.
-struct Source {
+pub(crate) struct Source {
     path: PathBuf,
     database: Database,
     etcd: Option<EtcdMember>,
@@ -301,6 +303,10 @@ impl Source {
         if DataDir::is_initialized(data_dir) {
             return quorate_member::open(data_dir, wal_dir, target);
         }
+        Self::of_etcd(data_dir, wal_dir)
+    }
+
+    pub(crate) fn of_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<Self> {
         let (database, etcd) = EtcdMember::open(data_dir, wal_dir)?;
         let (index, term) = etcd.last();
         Ok(Self {
@@ -313,8 +319,28 @@ impl Source {
         })
     }
 
+    pub(crate) fn survey(&self) -> anyhow::Result<Survey> {
+        self.etcd
+            .as_ref()
+            .context("the source is no member of etcd")?
+            .survey(&self.database)
+    }
+
+    pub(crate) fn warnings(&self) -> &[String] {
+        self.etcd.as_ref().map_or(&[], |etcd| &etcd.warnings)
+    }
+
+    /// An estimate of the space that [`Source::fill`] takes.
+    pub(crate) fn bytes_needed(&self) -> u64 {
+        /// Pages are not full, and each row has an entry in a second table.
+        const ROW_OVERHEAD: u64 = 64;
+        let store = (self.database.row_bytes + ROW_OVERHEAD * self.database.rows) * 3 / 2;
+        let is_copied = self.etcd.as_ref().is_some_and(|etcd| etcd.has_writes);
+        if is_copied { 2 * store } else { store }
+    }
+
     /// Writes the store of a new member to `file`.
-    fn fill(self, file: &Path, cluster: ClusterInit) -> anyhow::Result<Filled> {
+    pub(crate) fn fill(self, file: &Path, cluster: ClusterInit) -> anyhow::Result<Filled> {
         let Self {
             path,
             mut database,
@@ -337,10 +363,7 @@ impl Source {
             applier.install(finish(restorer, cluster, system_tables)?)?;
             Ok((store, applier))
         };
-        let (store, applier) = match etcd
-            .as_ref()
-            .filter(|etcd| etcd.has_requests() && !database.is_v3_left_out)
-        {
+        let (store, applier) = match etcd.as_ref().filter(|etcd| etcd.has_writes && !database.is_v3_left_out) {
             None => fill(file)?,
             // A member starts only if its log has all entries that its store has applied, or if the store was received
             // whole. So the requests are applied to another store, which the new one then receives.
@@ -364,8 +387,8 @@ impl Source {
 }
 
 /// The closed store of a new member.
-struct Filled {
-    revision: i64,
+pub(crate) struct Filled {
+    pub revision: i64,
     v2_index: Option<u64>,
     /// Members with different ones refuse each other.
     fingerprint: u64,
@@ -376,7 +399,8 @@ fn open(file: &Path) -> anyhow::Result<(Store, Applier)> {
 }
 
 fn finish(restorer: Restorer, cluster: ClusterInit, tables: SystemTables) -> anyhow::Result<Received> {
-    let voters: BTreeSet<u64> = cluster.members.iter().map(|member| member.id).collect();
+    let voters = cluster.members.iter().filter(|member| !member.is_learner);
+    let voters: BTreeSet<u64> = voters.map(|member| member.id).collect();
     Ok(restorer.finish(cluster, founding_membership(voters), tables)?)
 }
 

@@ -22,8 +22,7 @@ pub enum Error {
     )]
     Owner { path: PathBuf, owner: u32, user: u32 },
     #[error(
-        "{} holds data of etcd, which Quorate does not read in place: make a new directory from it with `quoratectl \
-         import`, or give an empty --data-dir and --wal-dir",
+        "{} holds data of etcd: use etcd's tools for it, or start Quorate with etcd's flags, which converts it",
         path.display()
     )]
     Foreign { path: PathBuf },

@@ -26,13 +26,22 @@ pub struct Record {
     pub history: History,
 }
 
+impl Record {
+    /// Whether the member's first data are in no log. One that joins a converted cluster has its base, but gets the data
+    /// from the leader.
+    pub(crate) fn began_with_data(&self) -> bool {
+        self.history.is_restored() && matches!(self.origin, InitialMembers::Founded(_))
+    }
+}
+
 /// Which history of writes the data belong to. The cluster id does not tell, because it follows from flags alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// `None` until the member has served, and in a cluster that an earlier release has founded.
     pub lineage: Option<Lineage>,
     /// A hash of the data with which this founder began. Raft assumes that it is equal on all founders. `None` for a
-    /// member that has joined, because it gets all data from a leader.
+    /// member that was added later, because it gets all data from a leader. All members of a converted cluster have the
+    /// number of that conversion.
     pub base: Option<u64>,
     /// The members from which this one has forked. They may report no lineage, so they are known by their ids.
     pub forked_from: BTreeSet<u64>,

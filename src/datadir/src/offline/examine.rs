@@ -209,7 +209,7 @@ impl Findings {
 
     fn store_fault(&mut self, what: String, record: &Record, log: Option<&Report>) {
         let has_all = |log: &Report| log.purged.is_none() && log.last.map_or(0, |last| last.index) == log.entries;
-        if log.is_some_and(has_all) && !record.history.is_restored() {
+        if log.is_some_and(has_all) && !record.began_with_data() {
             let remedy =
                 "the log has all writes since the beginning: put the store aside, and the next start makes it again";
             self.fault(what, remedy, Some(Fix::StoreFromLog));

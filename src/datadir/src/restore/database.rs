@@ -30,6 +30,9 @@ pub struct Database {
     pub compacted: i64,
     /// The last raft entry that it includes; 0 if it does not say.
     pub applied: u64,
+    /// The number of versions, and their bytes.
+    pub rows: u64,
+    pub row_bytes: u64,
     pub system_tables: SystemTables,
     pub cluster: OldCluster,
     /// Whether the keys of the v3 API are left out.
@@ -54,8 +57,10 @@ impl OldCluster {
     /// Returns `None` if the record is corrupt.
     fn read(&mut self, bucket: &[u8], key: &[u8], value: &[u8]) -> Option<()> {
         match (bucket, key) {
-            (b"cluster", b"clusterVersion") | (b"meta", b"storageVersion") => {
-                self.minor_version = self.minor_version.max(schema::minor_version(value)?);
+            (b"cluster", b"clusterVersion") => self.minor_version = schema::minor_version(value)?,
+            // It comes later in the file. An older etcd leaves that of a restored snapshot as it is.
+            (b"meta", b"storageVersion") if self.minor_version == 0 => {
+                self.minor_version = schema::minor_version(value)?;
             }
             (b"members", _) => {
                 let member: schema::StoredMember = serde_json::from_slice(value).ok()?;
@@ -80,13 +85,19 @@ impl Database {
         let mut revision = 1;
         let mut compacted = -1;
         let mut applied = 0;
+        let mut rows = 0;
+        let mut row_bytes = 0;
         let mut system_tables = SystemTables::default();
         let mut cluster = OldCluster::default();
         for bucket in file.buckets(&mut visited)? {
             let is_auth = schema::AUTH.iter().any(|name| name.as_bytes() == bucket.name);
             file.entries(&bucket, &mut visited, &mut |key, value| {
                 match (&*bucket.name, key) {
-                    (b"key", key) => revision = revision.max(schema::parse_revision(key)?.0),
+                    (b"key", key) => {
+                        revision = revision.max(schema::parse_revision(key)?.0);
+                        rows += 1;
+                        row_bytes += value.len() as u64;
+                    }
                     (b"meta", b"finishedCompactRev" | b"scheduledCompactRev") => {
                         compacted = compacted.max(schema::parse_revision(value)?.0);
                     }
@@ -128,6 +139,8 @@ impl Database {
             revision: revision.max(compacted),
             compacted,
             applied,
+            rows,
+            row_bytes,
             system_tables,
             cluster,
             is_v3_left_out: false,

@@ -6,12 +6,13 @@
 //! database + later entries ─► alarms, users and roles ─► which writes etcd executes ─► v3 keys and leases
 //! ```
 //!
-//! * [`files`] — which files count;
+//! * [`files`] — which files count; [`members`] — who is in the cluster;
 //! * [`apply_checks`] — etcd's checks of permissions and alarms;
 //! * [`users`], [`writes`] — the effects of the requests that pass them.
 
 mod apply_checks;
 mod files;
+mod members;
 mod users;
 mod writes;
 
@@ -19,6 +20,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use prost::Message;
+use quorate_etcdfile::schema::StoredMember;
 use quorate_etcdfile::wal::Log;
 use quorate_etcdfile::{raft, v3};
 use quorate_store::backend::Applied;
@@ -32,6 +34,7 @@ use self::files::Files;
 use self::writes::{ReplayError, Writer};
 use super::database::Database;
 use super::v2_store::V2Store;
+use crate::convert::{ListedMember, LogState, Survey};
 
 /// The state of an etcd member that is not in its database.
 pub struct EtcdMember {
@@ -42,8 +45,12 @@ pub struct EtcdMember {
     /// As of `applied`.
     checks: ApplyChecks,
     keys: V2Store,
+    /// Whether the log has writes of the v3 API that the database lacks.
+    pub has_writes: bool,
     /// Warnings for the user about the result.
     pub warnings: Vec<String>,
+    /// One more, unless the other members' logs are compared with this one.
+    pub undecided_entries: Option<String>,
 }
 
 impl EtcdMember {
@@ -57,29 +64,36 @@ impl EtcdMember {
         let minor = keys.minor_version().unwrap_or(0).max(database.cluster.minor_version);
         // `etcdctl backup` removes the members from the database, and their entries from the log.
         let is_backup = database.cluster.members.is_empty();
-        // Up to 3.5 the v2 store says who the members are. A restored database also lists those of its old cluster.
-        if minor <= 5 || is_backup {
-            let stored = std::mem::take(&mut database.cluster.members);
-            for mut member in keys.members() {
-                member.name = stored.get(&member.id).map_or(member.name, |stored| stored.name.clone());
-                database.cluster.members.insert(member.id, member);
-            }
-        }
+        database.cluster.members =
+            members::at_end_of(&log, &database, &keys, minor).map_err(|error| files.without_log(&error))?;
         let mut etcd = Self {
             checks: ApplyChecks::new(&database, minor)?,
             applied: database.applied,
             files,
             log,
             keys,
+            has_writes: false,
             warnings: Vec::new(),
+            undecided_entries: None,
         };
         etcd.check_end(&database, is_backup)
             .map_err(|error| etcd.files.without_log(&error))?;
-        let checks = etcd.replay_v3(|_, _, _| Ok(()))?;
+        let mut has_writes = false;
+        let checks = etcd.replay_v3(|_, _, _| {
+            has_writes = true;
+            Ok(())
+        })?;
+        etcd.has_writes = has_writes;
         etcd.check_alarms(&checks)?;
         database.cluster.member = etcd.member();
         database.system_tables.auth = checks.users.records();
-        database.system_tables.v2_users = etcd.keys.users();
+        let users = etcd.keys.users();
+        // etcd keeps the v2 data of a snapshot of ours without reading them. They count unless it has its own.
+        if etcd.keys()?.is_none() && users.is_empty() {
+            database.read_v2()?;
+        } else {
+            database.system_tables.v2_users = users;
+        }
         Ok((database, etcd))
     }
 
@@ -106,7 +120,7 @@ impl EtcdMember {
         let committed = self.log.commit.max(applied);
         let voters = database.cluster.members.values().filter(|member| !member.is_learner);
         if committed < last && voters.count() > 1 {
-            self.warnings.push(format!(
+            self.undecided_entries = Some(format!(
                 "this member did not know whether log entries {} to {last} were committed. They are imported, as if it \
                  had won the next election. If other members ran longer, import one of them instead",
                 committed + 1
@@ -150,9 +164,28 @@ impl EtcdMember {
         self.keys.clone().of_clients()
     }
 
-    /// Whether the log may have requests of the v3 API that the database lacks.
-    pub fn has_requests(&self) -> bool {
-        self.log.last().0 > self.applied
+    pub fn survey(&self, database: &Database) -> Result<Survey> {
+        let owner = self.log.owner.context("etcd's log does not name its member")?;
+        let (index, term) = self.log.last();
+        let listed = |member: &StoredMember| ListedMember {
+            id: member.id,
+            name: member.name.clone(),
+            peer_urls: member.peer_urls.clone().unwrap_or_default(),
+            client_urls: member.client_urls.clone().unwrap_or_default(),
+            is_learner: member.is_learner,
+        };
+        Ok(Survey {
+            cluster: owner.cluster,
+            member: owner.member,
+            term: self.log.term,
+            state: LogState {
+                last_term: term,
+                last_index: index.max(self.applied),
+                applied: self.applied,
+                revision: database.revision,
+            },
+            members: database.cluster.members.values().map(listed).collect(),
+        })
     }
 
     /// Applies the writes that the database lacks and that etcd would execute. `at`: the last position of the store.

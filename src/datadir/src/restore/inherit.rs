@@ -1,5 +1,7 @@
 //! An imported member keeps the name and the peer URLs of the old one, unless flags give others.
 
+use anyhow::bail;
+
 use super::database::OldCluster;
 use super::{Input, Settings};
 
@@ -14,10 +16,10 @@ impl Settings<'_> {
     }
 
     /// These settings without empty parts.
-    pub(super) fn inherit(&self, old: &OldCluster, warnings: &mut Vec<String>) -> Self {
+    pub(super) fn inherit(&self, old: &OldCluster, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
         let mut new = self.clone();
         if !self.inherits() {
-            return new;
+            return Ok(new);
         }
         let member = old.members.get(&old.member);
         if new.name.is_empty() {
@@ -46,13 +48,16 @@ impl Settings<'_> {
                 .map(|url| format!("{}={url}", new.name));
             new.initial_cluster = pairs.collect::<Vec<_>>().join(",");
             if let count @ 2.. = old.members.len() {
-                warnings.push(format!(
-                    "the old cluster had {count} members, and the new one has only this one. Add the others with `member \
-                     add`, or import each of them with the same --initial-cluster"
-                ));
+                bail!(
+                    "this is one of {count} members, and a cluster of it alone would accept writes beside the others. To \
+                     replace etcd on the same machines, import nothing: start Quorate on each member's directory. To \
+                     make a new cluster, stop all members, and name the new ones with --initial-cluster, such as \
+                     --initial-cluster={}",
+                    new.initial_cluster
+                );
             }
         }
-        new
+        Ok(new)
     }
 
     /// The names and URLs in `--initial-cluster`.

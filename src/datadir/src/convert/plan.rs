@@ -1,0 +1,97 @@
+//! What the members of an etcd cluster tell each other about their logs, and what they decide.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use quorate_types::proto::etcdserverpb::Member;
+use serde::{Deserialize, Serialize};
+
+use crate::atomic_file;
+
+/// What a member has found in etcd's files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    pub cluster: u64,
+    pub member: u64,
+    /// The last term that it knew of.
+    pub term: u64,
+    pub state: LogState,
+    /// As of the end of its log, by id.
+    pub members: Vec<ListedMember>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogState {
+    pub last_term: u64,
+    pub last_index: u64,
+    /// The last entry in the database, and the revision there.
+    pub applied: u64,
+    pub revision: i64,
+}
+
+impl LogState {
+    /// Orders logs as a Raft election does.
+    pub fn position(&self) -> (u64, u64) {
+        (self.last_term, self.last_index)
+    }
+
+    /// Whether the databases differ at the same entry. Restores of different snapshots have equal logs.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        self.applied == other.applied && self.revision != other.revision
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedMember {
+    pub id: u64,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+    pub is_learner: bool,
+}
+
+impl From<&ListedMember> for Member {
+    fn from(member: &ListedMember) -> Self {
+        Self {
+            id: member.id,
+            name: member.name.clone(),
+            peer_ur_ls: member.peer_urls.clone(),
+            client_ur_ls: member.client_urls.clone(),
+            is_learner: member.is_learner,
+        }
+    }
+}
+
+/// The decision of the member with the most advanced log. Each member that has switched keeps it in `converted.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// Random. Members of different conversions refuse each other.
+    pub id: u64,
+    pub founder: u64,
+    /// The last term of etcd. The new cluster continues after it, because clients such as Patroni distrust a member whose
+    /// term goes back.
+    pub term: u64,
+    pub members: Vec<ListedMember>,
+    /// The logs that the founder has compared with its own.
+    pub compared: BTreeMap<u64, LogState>,
+}
+
+impl Plan {
+    /// `None` if the member in this data directory was not converted.
+    pub fn read(root: &Path) -> Result<Option<Self>> {
+        let path = path(root);
+        let plan = atomic_file::read(&path)?.map(|json| serde_json::from_slice(&json));
+        plan.transpose().with_context(|| format!("read {}", path.display()))
+    }
+
+    pub(super) fn write(&self, root: &Path) -> Result<()> {
+        let path = path(root);
+        atomic_file::replace(&path, &serde_json::to_vec_pretty(self)?)
+            .with_context(|| format!("write {}", path.display()))
+    }
+}
+
+fn path(root: &Path) -> PathBuf {
+    root.join("member/converted.json")
+}

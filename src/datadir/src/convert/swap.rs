@@ -1,0 +1,175 @@
+//! Exchanges `member/` for the one in `converting/`, in steps that survive an interruption.
+//!
+//! Between two renames there is no `member/`, and an etcd would found an empty cluster. So the swap begins with a file
+//! named `proxy`: etcd then takes the directory for that of a v2 proxy, and starts no member. That file is also the
+//! record that the swap is decided, and whoever finds it finishes the swap.
+
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use quorate_etcdfile::raft_state::SEGMENT;
+use quorate_etcdfile::wal::is_segment;
+
+use crate::atomic_file;
+use crate::dir::{Paths, entries, is_log_file};
+use crate::offline::{rename, sync_dir};
+use crate::owner::Owner;
+
+const STAGING: &str = "converting";
+const MARKER: &str = "proxy";
+/// The marker has this line, and then the suffix of the old files' new names.
+const MARKER_TEXT: &str = "Quorate is exchanging member/. If it was interrupted, repeat its command.\n";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    ToQuorate,
+    ToEtcd,
+}
+
+impl Direction {
+    /// Of the files that are put aside.
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::ToQuorate => ".etcd",
+            Self::ToEtcd => ".quorate",
+        }
+    }
+
+    fn is_old_log_file(self, name: &str) -> bool {
+        match self {
+            // etcd prepares its next segment as `0.tmp` or `1.tmp`.
+            Self::ToQuorate => is_segment(name) || matches!(name, "0.tmp" | "1.tmp") || name.ends_with(".wal.broken"),
+            Self::ToEtcd => is_log_file(name) && !is_segment(name),
+        }
+    }
+}
+
+/// The exclusive permission to stage and swap in a data directory. Dropping it discards an undecided swap.
+pub struct Swap {
+    paths: Paths,
+    staging: PathBuf,
+    /// Of the directory itself, because a lock file would be a change.
+    _lock: File,
+}
+
+impl Swap {
+    pub fn is_unfinished(paths: &Paths) -> bool {
+        paths.root.join(MARKER).is_file()
+    }
+
+    pub fn lock(paths: &Paths) -> Result<Self> {
+        let root = paths.root.display();
+        let lock = File::open(&paths.root).with_context(|| format!("open {root}"))?;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => bail!("another process is converting {root}: stop it first"),
+            // NFS locks no directory. The locks of the files still keep a running member's data safe.
+            Ok(()) | Err(TryLockError::Error(_)) => {}
+        }
+        Ok(Self {
+            paths: paths.clone(),
+            staging: paths.root.join(STAGING),
+            _lock: lock,
+        })
+    }
+
+    /// The new member is made in `member/` below it.
+    pub fn staging(&self) -> &Path {
+        &self.staging
+    }
+
+    pub fn discard_staged(&self) -> Result<()> {
+        match fs::remove_dir_all(&self.staging) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("remove {}", self.staging.display())),
+        }
+    }
+
+    /// The staged member is complete and synced. Returns the new path of the old one.
+    pub fn commit(&self, direction: Direction) -> Result<PathBuf> {
+        if let Some(owner) = Owner::of(&self.paths.member) {
+            owner.chown(&self.staging)?;
+        }
+        let mut suffix = direction.suffix().to_owned();
+        for number in 2.. {
+            if !self.kept_member(&suffix).exists() && !self.kept_log(&suffix).exists() {
+                break;
+            }
+            suffix = format!("{}.{number}", direction.suffix());
+        }
+        let marker = self.paths.root.join(MARKER);
+        let written = atomic_file::replace(&marker, format!("{MARKER_TEXT}{suffix}").as_bytes());
+        written.with_context(|| format!("write {}", marker.display()))?;
+        self.finish()?;
+        Ok(self.kept_member(&suffix))
+    }
+
+    /// Does the steps that are missing. Returns the direction and the new path of the old member, if a swap was decided.
+    pub fn finish(&self) -> Result<Option<(Direction, PathBuf)>> {
+        if !Self::is_unfinished(&self.paths) {
+            return Ok(None);
+        }
+        let marker = self.paths.root.join(MARKER);
+        let text = fs::read_to_string(&marker).with_context(|| format!("read {}", marker.display()))?;
+        let suffix = text.strip_prefix(MARKER_TEXT).unwrap_or_default();
+        let directions = [Direction::ToQuorate, Direction::ToEtcd];
+        let Some(direction) = directions
+            .into_iter()
+            .find(|direction| suffix.starts_with(direction.suffix()))
+        else {
+            bail!("{} is no file of Quorate: move it away", marker.display());
+        };
+        let staged = self.staging.join("member");
+        if staged.exists() {
+            if !self.paths.wal.starts_with(&self.paths.member) {
+                self.swap_separate_log(direction, suffix, &staged)?;
+            }
+            if self.paths.member.symlink_metadata().is_ok() {
+                rename(&self.paths.member, &self.kept_member(suffix))?;
+            }
+            rename(&staged, &self.paths.member)?;
+        }
+        self.discard_staged()?;
+        fs::remove_file(&marker).with_context(|| format!("remove {}", marker.display()))?;
+        sync_dir(&self.paths.root)?;
+        Ok(Some((direction, self.kept_member(suffix))))
+    }
+
+    /// The log in a `--wal-dir` may be on another file system, so it moves within that directory.
+    fn swap_separate_log(&self, direction: Direction, suffix: &str, staged: &Path) -> Result<()> {
+        let wal = &self.paths.wal;
+        let kept = self.kept_log(suffix);
+        fs::create_dir_all(&kept).with_context(|| format!("create {}", kept.display()))?;
+        sync_dir(wal)?;
+        for name in entries(wal)?.iter().filter(|name| direction.is_old_log_file(name)) {
+            rename(&wal.join(name), &kept.join(name))?;
+        }
+        let new_segment = staged.join("wal").join(SEGMENT);
+        if let Some(content) = atomic_file::read(&new_segment)? {
+            let path = wal.join(SEGMENT);
+            atomic_file::replace(&path, &content).with_context(|| format!("write {}", path.display()))?;
+            Owner::of(staged).map_or(Ok(()), |owner| owner.chown(&path))?;
+            // An etcd without its --wal-dir must not start from a second copy.
+            fs::remove_file(&new_segment).with_context(|| format!("remove {}", new_segment.display()))?;
+        }
+        Ok(())
+    }
+
+    fn kept_member(&self, suffix: &str) -> PathBuf {
+        self.paths.root.join(format!("member{suffix}"))
+    }
+
+    fn kept_log(&self, suffix: &str) -> PathBuf {
+        self.paths.wal.join(format!("wal{suffix}"))
+    }
+}
+
+impl Drop for Swap {
+    fn drop(&mut self) {
+        if !Self::is_unfinished(&self.paths) {
+            // What remains is removed by the next attempt.
+            let _ = self.discard_staged();
+        }
+    }
+}
