@@ -100,6 +100,7 @@ enum Command {
     /// Without a command, it reads all data of a stopped member, names what is corrupt, and changes nothing.
     Check(offline::Check),
     Repair(offline::Repair),
+    ToEtcd(offline::ToEtcd),
     /// Free unused disk space of running members, or of a stopped one
     ///
     /// It defragments the members at --endpoints, or with --data-dir the files of a stopped member.
@@ -271,6 +272,7 @@ impl CommandLine {
             Some(Command::Bench(bench)) => return bench.run(output),
             Some(Command::Check(check)) => return check.run(output),
             Some(Command::Repair(repair)) => return repair.run(output),
+            Some(Command::ToEtcd(to_etcd)) => return to_etcd.run(output),
             Some(Command::Defrag(defrag)) => return defrag.run(output),
             Some(Command::Hashkv(hash)) => return hash.run(snapshot::Format::Simple, output),
             Some(Command::Migrate(migrate)) => return migrate.run(output),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::Args;
 use quorate_datadir::offline::{self, Fault, Location};
-use quorate_datadir::restore;
+use quorate_datadir::{convert, restore};
 use serde_json::json;
 
 use crate::common::{Output, UsageError, go_text, size};
@@ -57,6 +57,19 @@ pub struct Repair {
     accept_loss: bool,
 }
 
+/// Turn the data directory of a stopped member into one of etcd
+///
+/// Stop the clients and all members, and run it on each member. etcd then starts with the same ids and the present data.
+/// The files of Quorate are kept beside the new ones.
+#[derive(Debug, Args)]
+pub struct ToEtcd {
+    #[command(flatten)]
+    dirs: DirFlags,
+    /// Make this member the only one of its cluster, if the others are lost for good
+    #[arg(long)]
+    force_new_cluster: bool,
+}
+
 /// Give the free space of a stopped member's store back to the disk
 #[derive(Debug, Args)]
 pub struct Defrag {
@@ -88,6 +101,32 @@ pub struct Migrate {
     /// Accepted because etcdutl has it, without effect
     #[arg(long, hide = true)]
     force: bool,
+}
+
+impl ToEtcd {
+    pub fn run(self, output: &mut Output) -> Result<()> {
+        let reverted = convert::to_etcd(&self.dirs.location(), self.force_new_cluster)?;
+        let data_dir = self.dirs.data_dir.display();
+        output.line(format_args!(
+            "{data_dir} is now a data directory of etcd. The files of Quorate are in {}",
+            reverted.kept.display()
+        ));
+        let Some(written) = reverted.written else { return Ok(()) };
+        output.line(format_args!(
+            "member {} of cluster {}, at revision {}",
+            written.member, written.cluster, written.revision
+        ));
+        if written.members > 1 {
+            output.line(format_args!(
+                "run this on each of the {} members, and then start etcd on them",
+                written.members
+            ));
+        }
+        if written.has_v2_data {
+            output.warn("only etcd 3.4 and 3.5 serve the v2 keys and users. etcd 3.6 does not start with them");
+        }
+        Ok(())
+    }
 }
 
 impl Check {

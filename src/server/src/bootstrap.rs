@@ -14,11 +14,13 @@
 //! * [`already_running`] — checks that the cluster is not running yet; [`join_existing`] — finds this member in a
 //!   running cluster;
 //! * [`auto`] — finds out whether this member founds or joins;
+//! * [`conversion`] — runs before all this, if the data directory is etcd's;
 //! * [`startup_status`] — the member's status meanwhile;
 //! * [`peers`] — requests to other members.
 
 pub mod already_running;
 pub mod auto;
+pub mod conversion;
 pub mod discovery;
 mod founders;
 pub mod join_existing;
@@ -218,6 +220,10 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
 }
 
 fn prepared(data_dir: DataDir, record: Record, start: Start, boot: Boot) -> Prepared {
+    // A member must start on a full disk.
+    if let Err(error) = data_dir.keep_etcd_out() {
+        warn!(%error, "nothing keeps etcd from starting on this data directory");
+    }
     Prepared {
         data_dir,
         identity: Identity {

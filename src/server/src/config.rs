@@ -150,6 +150,8 @@ pub struct Config {
     pub initial_cluster_size: Option<usize>,
     /// `--force-new-cluster`, or `--force-new-cluster-member` with this member's name
     pub force_new_cluster: bool,
+    /// `--convert-without`
+    pub convert_without: Vec<String>,
     /// `--suspend-start`, unless `--force-new-cluster-member` names this member
     pub is_suspended: bool,
     /// `--expect-cluster-id`: the only cluster that this member may be in

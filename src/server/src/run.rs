@@ -108,6 +108,7 @@ pub fn main() -> ExitCode {
             return reexec::with_corrupt_data(&telemetry, &stop_signal, &with_causes(cause));
         }
         Err(Failure::DataDir(error)) => fatal(&telemetry, "failed to open the data directory", &with_causes(error)),
+        Err(Failure::Conversion(error)) => fatal(&telemetry, "failed to take over from etcd", &format!("{error:#}")),
         Err(failure) => fatal(&telemetry, "discovery failed", &with_causes(failure)),
     }
     telemetry.flush(LOG_FLUSH_TIMEOUT);

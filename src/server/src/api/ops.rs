@@ -3,7 +3,7 @@
 //!
 //! * [`client`], [`peer`](fn@peer), [`metrics`](fn@metrics) — the endpoints of each port;
 //! * [`node_state_trait`] — the interface through which the endpoints query the node; [`node_state`] implements it;
-//! * `health` — `/health`; `livez_readyz` — `/livez` and `/readyz`; `members` — `/members`; `founding` — `/founding`;
+//! * `health` — `/health`; `livez_readyz` — `/livez` and `/readyz`; `members` — `/members`; `founding` — `/founding` and `/conversion`;
 //!   `member_report` — `/quorate/member`.
 
 mod founding;
@@ -32,6 +32,7 @@ use quorate_types::version::ETCD_VERSION;
 
 use self::node_state_trait::{NodeState, Probe};
 use crate::bootstrap::auto::peer_status;
+use crate::bootstrap::conversion;
 
 /// Produces the page of `/metrics`: its content type and its bytes.
 pub type MetricsPage = Arc<dyn Fn() -> (String, Bytes) + Send + Sync>;
@@ -62,6 +63,7 @@ pub fn peer(ops: Ops) -> HttpService {
     let router = Router::new()
         .route("/members", any(members::handle))
         .route(peer_status::PATH, any(founding::handle))
+        .route(conversion::PATH, any(founding::handle_conversion))
         .route("/version", any(version));
     HttpService::new(router.with_state(Arc::new(ops)), ANONYMOUS_BYTES_MAX)
 }

@@ -79,6 +79,9 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
             .ok()
             .filter(|size| *size > 0),
         force_new_cluster: settings.bool("force-new-cluster") || is_forced_by_name(settings),
+        convert_without: list::items(&settings.text("convert-without"))
+            .map(str::to_owned)
+            .collect(),
         is_suspended: settings.bool("suspend-start") && !is_forced_by_name(settings),
         expected_cluster: expected_cluster(settings)?,
         superseded: superseded(settings)?,

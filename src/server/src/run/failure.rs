@@ -8,6 +8,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     DataDir(#[from] OpenError),
     #[error(transparent)]
+    Conversion(anyhow::Error),
+    #[error(transparent)]
     Other(#[from] anyhow::Error),
 }
 

@@ -23,9 +23,10 @@ use crate::peer::local_member::{IsKnown, LocalMember};
 use crate::request_limits::RequestLimits;
 use anyhow::Context;
 use quorate_datadir::open::{self, Files};
-use quorate_datadir::{DataDir, InitialMembers};
+use quorate_datadir::{DataDir, InitialMembers, convert};
 use quorate_raft::Node;
 use quorate_raft::lessor::Monotonic;
+use quorate_raft::log_store::vote_for_self;
 use quorate_raft::node::RaftRuntime;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::incarnations::SeenIncarnations;
@@ -89,7 +90,21 @@ impl Starting {
         if let Some(threshold) = config.bootstrap_defrag_threshold {
             defragment(&store, threshold);
         }
+        let conversion = convert::Plan::read(&config.data_dir).unwrap_or_else(|error| {
+            warn!(
+                error = format!("{error:#}"),
+                "members that still have etcd's data can't join through this one"
+            );
+            None
+        });
+        if let Some(plan) = conversion
+            .as_ref()
+            .filter(|plan| plan.founder == identity.member.0 && wal.vote().is_none())
+        {
+            vote_for_self(&wal, plan.founder, plan.term).context("continue after etcd's last term")?;
+        }
         self.observers.state.opened(MemberSource {
+            conversion,
             cluster: identity.cluster,
             initial_members: record.origin.members().to_vec(),
             founded_with: record.founded_with.clone(),

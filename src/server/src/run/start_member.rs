@@ -8,7 +8,7 @@ use super::start_frontend::Frontend;
 use super::stop_signals::StopReason;
 use super::{force_new_cluster, ports, publish, reexec, require_auth};
 use crate::bootstrap::startup_status::StartupStatus;
-use crate::bootstrap::{self, Sources, auto};
+use crate::bootstrap::{self, Sources, auto, conversion};
 use crate::config::{Config, INITIAL_CORRUPT_CHECK};
 use crate::integrity::initial_check;
 use crate::member::Member;
@@ -39,6 +39,14 @@ pub(super) async fn open(
         let wait = move |sources: &Sources<'_>| auto::corrupt_data::wait(&settings, sources, &cause);
         client.run(wait).await??;
         return Ok(ControlFlow::Break(StopReason::Restart));
+    }
+    if !config.is_suspended {
+        let settings = config.clone();
+        let state = state.clone();
+        let convert = move |sources: &Sources<'_>| {
+            conversion::run(&settings, sources, &|status| state.publish_conversion(status))
+        };
+        client.clone().run(convert).await?.map_err(Failure::Conversion)?;
     }
     let prepare = move |sources: &Sources<'_>| bootstrap::prepare(&settings, sources);
     let prepared = client.run(prepare).await??;

@@ -1,4 +1,5 @@
-//! `/founding` on the peer port, for members that don't know yet whether they found a cluster or join one.
+//! `/founding` and `/conversion` on the peer port, for members that don't know yet whether they found a cluster or join
+//! one.
 
 use std::sync::Arc;
 
@@ -16,7 +17,18 @@ pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Res
     let Some(peer_status) = ops.node.founding().await else {
         return plain_error(StatusCode::SERVICE_UNAVAILABLE, "the member is not ready");
     };
-    match serde_json::to_string(&peer_status) {
+    json(&peer_status)
+}
+
+pub(super) async fn handle_conversion(State(ops): State<Arc<Ops>>, request: Request) -> Response {
+    if request.method() != Method::GET {
+        return method_not_allowed();
+    }
+    json(&ops.node.conversion())
+}
+
+fn json(status: &impl serde::Serialize) -> Response {
+    match serde_json::to_string(status) {
         Ok(body) => typed(StatusCode::OK, "application/json", body + "\n"),
         Err(_) => plain_error(StatusCode::INTERNAL_SERVER_ERROR, "encode the response"),
     }

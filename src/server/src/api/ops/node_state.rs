@@ -4,6 +4,7 @@
 use super::member_report::{Report, Serving, TlsFiles};
 use super::node_state_trait::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture};
 use crate::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
+use crate::bootstrap::conversion::{self, Switched};
 use crate::bootstrap::peers::Membership;
 use crate::bootstrap::startup_status::StartupStatus;
 use crate::member::Member;
@@ -30,6 +31,8 @@ pub struct State {
     listeners: OnceLock<Vec<(&'static str, Arc<ServerTls>)>>,
     /// The member's status for its peers while it has no data.
     peer_status: Mutex<Option<PeerStatus>>,
+    /// The same while its data are etcd's.
+    conversion: Mutex<conversion::Status>,
     /// The member's status until it serves.
     startup_status: Mutex<StartupStatus>,
     health_ok: IntCounter,
@@ -46,6 +49,8 @@ pub struct MemberSource {
     pub initial_members: Vec<pb::Member>,
     /// The incarnations that this member founded the cluster with.
     pub founded_with: BTreeMap<u64, u64>,
+    /// Set if this member has switched from etcd.
+    pub conversion: Option<quorate_datadir::convert::Plan>,
     pub store: Store,
 }
 
@@ -58,6 +63,7 @@ impl State {
             member_source: OnceLock::new(),
             listeners: OnceLock::new(),
             peer_status: Mutex::default(),
+            conversion: Mutex::new(conversion::Status::Starting),
             startup_status: Mutex::default(),
             health_ok: registry.counter(
                 "etcd_server_health_success",
@@ -90,6 +96,11 @@ impl State {
     /// Sets the result of [`NodeState::founding`] until the member has data.
     pub fn publish_peer_status(&self, peer_status: Option<PeerStatus>) {
         *self.peer_status.lock() = peer_status;
+    }
+
+    /// Sets the result of [`NodeState::conversion`] until the member's store is open.
+    pub fn publish_conversion(&self, status: conversion::Status) {
+        *self.conversion.lock() = status;
     }
 
     /// Sets the result of [`NodeState::report`] until the member serves.
@@ -209,6 +220,27 @@ impl NodeState for State {
         Some(Membership {
             cluster: member_source.cluster,
             members,
+        })
+    }
+
+    fn conversion(&self) -> conversion::Status {
+        let Some(source) = self.member_source.get() else {
+            return self.conversion.lock().clone();
+        };
+        // Only with the replayed log does the store tell who has served.
+        if self.started_member().is_none() {
+            return conversion::Status::Starting;
+        }
+        let Some(plan) = source.conversion.clone() else {
+            return conversion::Status::Unrelated;
+        };
+        let ids = plan.members.iter().map(|member| MemberId(member.id));
+        let has_started = |id: &MemberId| source.store.incarnation(*id).is_some() || source.store.is_removed(*id);
+        conversion::Status::Switched(Switched {
+            cluster: source.cluster.0,
+            started: ids.filter(has_started).map(|id| id.0).collect(),
+            serves: self.member().is_some(),
+            plan,
         })
     }
 

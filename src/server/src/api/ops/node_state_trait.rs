@@ -7,6 +7,7 @@ use quorate_types::Status;
 
 use super::member_report::Report;
 use crate::bootstrap::auto::peer_status::PeerStatus;
+use crate::bootstrap::conversion;
 use crate::bootstrap::peers::Membership;
 use crate::bootstrap::startup_status::StartupStatus;
 
@@ -124,6 +125,11 @@ pub trait NodeState: Send + Sync + 'static {
     /// This member's status for members that have no data yet. `None` while it is starting.
     fn founding(&self) -> FoundingFuture<'_> {
         Box::pin(std::future::ready(None))
+    }
+
+    /// The status for members whose data are still etcd's.
+    fn conversion(&self) -> conversion::Status {
+        conversion::Status::Starting
     }
 
     /// The status report of this member. Never waits for anything.

@@ -1,0 +1,190 @@
+//! Starts a member on etcd's data directory, together with the other members of its cluster.
+//!
+//! ```text
+//! check the files ─► tell the peers ─► all have switched? ─┬─ the most advanced log: convert, check again, switch
+//!        ▲ etcd may return until the switch                └─ the others: wait for its plan, switch without data
+//! ```
+//!
+//! Only the founder converts. The others get its data as a Raft snapshot, so all begin with the same bytes. A switch is
+//! a vote for the founder's log, and [`verdict`] has the reasons why that is safe.
+
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use http::StatusCode;
+use quorate_datadir::History;
+use quorate_datadir::convert::{EtcdDirectory, ListedMember, Plan, Survey};
+use quorate_types::{ClusterId, MemberId, Url};
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use self::verdict::{Contact, Verdict};
+use super::Sources;
+use super::peers::{Failure, Peers};
+use super::startup_status::{Stage, StartupStatus};
+use crate::config::Config;
+
+/// On the peer port.
+pub const PATH: &str = "/conversion";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What a member tells the others.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Status {
+    /// It has not read its data directory yet.
+    Starting,
+    /// It keeps etcd from starting, and has changed nothing.
+    Waiting(Waiting),
+    Switched(Switched),
+    /// Its data did not come from a conversion.
+    Unrelated,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Waiting {
+    pub survey: Survey,
+    pub name: String,
+    /// `--convert-without`
+    pub without: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Switched {
+    pub cluster: u64,
+    pub plan: Plan,
+    /// The members that have served in the new cluster.
+    pub started: Vec<u64>,
+    /// The new cluster has had a quorum, so etcd can never have one again.
+    pub serves: bool,
+}
+
+/// Returns at once unless the data directory is etcd's. Otherwise it blocks until the directory is ours.
+pub fn run(config: &Config, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> Result<()> {
+    let opened = EtcdDirectory::open(&config.data_dir, config.wal_dir.as_deref());
+    let Some(mut directory) = opened.context(UNCHANGED)? else {
+        if !config.convert_without.is_empty() {
+            warn!("--convert-without has no effect, because the data directory is not etcd's");
+        }
+        return Ok(());
+    };
+    let survey = directory.survey().clone();
+    let cluster = ClusterId(survey.cluster);
+    super::expect(config, cluster, || format!("etcd's data are of cluster {cluster}"))?;
+    let own = Waiting {
+        survey,
+        name: config.name.clone(),
+        without: config.convert_without.clone(),
+    };
+    publish(Status::Waiting(own.clone()));
+    let starting = StartupStatus::starting(cluster, MemberId(own.survey.member));
+    let mut members = known_members(&own.survey, config);
+    let mut logged: Option<(Vec<String>, Instant)> = None;
+    let plan = loop {
+        let contacts = contact(sources.peers, &members, own.survey.member);
+        let newest = verdict::newest_members(&own, &contacts);
+        let unknown = Vec::from_iter(newest.iter().filter(|member| !members.contains(member)).cloned());
+        if !unknown.is_empty() {
+            members.extend(unknown);
+            continue;
+        }
+        match verdict::decide(&own, &contacts, config.force_new_cluster) {
+            Verdict::Join(plan) => break plan,
+            Verdict::Found(plan) if directory.is_converted_for(&plan.members) => break Plan { id: new_id(), ..plan },
+            // This takes long, so the next round checks that etcd has not returned on another member.
+            Verdict::Found(plan) => {
+                info!(
+                    members = plan.members.len(),
+                    "this member has etcd's most advanced log; converting its data"
+                );
+                (sources.publish_startup_status)(StartupStatus {
+                    reasons: vec!["converting etcd's data".to_owned()],
+                    ..starting.clone()
+                });
+                directory.convert(&plan.members).context(UNCHANGED)?;
+            }
+            Verdict::Wait(reasons) => {
+                if logged
+                    .as_ref()
+                    .is_none_or(|(last, at)| *last != reasons || at.elapsed() > LOG_INTERVAL)
+                {
+                    warn!(
+                        reasons = reasons.join("; "),
+                        "waiting for the other members; etcd's data are unchanged, so etcd can be started on them again"
+                    );
+                    logged = Some((reasons.clone(), Instant::now()));
+                }
+                (sources.publish_startup_status)(StartupStatus {
+                    stage: Stage::Waiting,
+                    reasons,
+                    ..starting.clone()
+                });
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+    };
+    publish(Status::Starting);
+    (sources.publish_startup_status)(starting);
+    directory
+        .switch(&plan)
+        .context("switch from etcd's data; the next start continues")
+}
+
+const UNCHANGED: &str = "etcd's data can't be converted, and are unchanged";
+
+fn new_id() -> u64 {
+    rand::random_range(History::EMPTY_BASE + 1..=u64::MAX)
+}
+
+/// A member that etcd had only just added has no list yet, so it asks those in its flags.
+fn known_members(survey: &Survey, config: &Config) -> Vec<ListedMember> {
+    if survey.members.iter().any(|member| member.id == survey.member) {
+        return survey.members.clone();
+    }
+    let urls = config
+        .initial_cluster
+        .split(',')
+        .filter_map(|pair| pair.split_once('='));
+    let from_flags = (1..).zip(urls).map(|(id, (name, url))| ListedMember {
+        id,
+        name: name.to_owned(),
+        peer_urls: vec![url.to_owned()],
+        client_urls: Vec::new(),
+        is_learner: false,
+    });
+    survey.members.iter().cloned().chain(from_flags).collect()
+}
+
+/// Asks all other members at once.
+fn contact(peers: &dyn Peers, members: &[ListedMember], own: u64) -> BTreeMap<u64, Contact> {
+    let others = || members.iter().filter(|member| member.id != own);
+    let urls = BTreeSet::from_iter(others().flat_map(|member| &member.peer_urls));
+    let urls: Vec<Url> = urls.into_iter().filter_map(|url| Url::parse(url).ok()).collect();
+    let mut contacts = BTreeMap::new();
+    for (url, response) in peers.get(&urls, PATH, REQUEST_TIMEOUT) {
+        let contact = match response {
+            Ok(reply) => serde_json::from_slice(&reply.body).map_or(Contact::RunsEtcd, Contact::Quorate),
+            Err(Failure::Status(StatusCode::NOT_FOUND)) => Contact::RunsEtcd,
+            Err(failure) => Contact::Unreachable(failure.with_causes()),
+        };
+        let has_url = |member: &&ListedMember| {
+            member
+                .peer_urls
+                .iter()
+                .any(|known| Url::parse(known).is_ok_and(|known| known == url))
+        };
+        for member in others().filter(has_url) {
+            // One of a member's URLs is enough.
+            if matches!(contacts.get(&member.id), None | Some(Contact::Unreachable(_))) {
+                contacts.insert(member.id, contact.clone());
+            }
+        }
+    }
+    contacts
+}

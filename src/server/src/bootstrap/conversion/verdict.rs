@@ -1,0 +1,198 @@
+//! Decides whether a member may put etcd's files aside. This is a pure function of what the members report.
+//!
+//! * **No write is lost.** The founder's log is the most advanced of a majority, so it has every committed entry. Another
+//!   member switches only while its log is the one that the founder has compared, as a voter would. A write that etcd
+//!   commits later changes the logs of a majority, and the new cluster then never gets a quorum.
+//! * **Only one store accepts writes.** The new cluster has all of etcd's voters, also those that are gone. So it has a
+//!   quorum only when a majority has switched, and etcd then has none.
+
+use std::collections::BTreeMap;
+
+use quorate_datadir::convert::{ListedMember, Plan};
+use quorate_types::MemberId;
+
+use super::{Status, Switched, Waiting};
+
+#[derive(Clone, Debug)]
+pub enum Contact {
+    Quorate(Status),
+    RunsEtcd,
+    Unreachable(String),
+}
+
+/// By member id.
+type Contacts = BTreeMap<u64, Contact>;
+
+#[derive(Debug, PartialEq)]
+pub enum Verdict {
+    /// The plan has no id yet.
+    Found(Plan),
+    Join(Plan),
+    Wait(Vec<String>),
+}
+
+fn waiting<'a>(own: &'a Waiting, contacts: &'a Contacts) -> impl Iterator<Item = &'a Waiting> {
+    let others = contacts.values().filter_map(|contact| match contact {
+        Contact::Quorate(Status::Waiting(other)) if other.survey.cluster == own.survey.cluster => Some(other),
+        _ => None,
+    });
+    others.chain([own])
+}
+
+/// The members as the most advanced log has them. Of equal logs, this member's own counts.
+pub fn newest_members<'a>(own: &'a Waiting, contacts: &'a Contacts) -> &'a [ListedMember] {
+    let newest = waiting(own, contacts).max_by_key(|member| member.survey.state.position());
+    &newest.unwrap_or(own).survey.members
+}
+
+/// `force`: `--force-new-cluster`.
+pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
+    let members = newest_members(own, contacts);
+    let name_of = |id: u64| match members.iter().find(|member| member.id == id && !member.name.is_empty()) {
+        Some(member) => member.name.clone(),
+        None => MemberId(id).to_string(),
+    };
+    if force {
+        return found_alone(own, contacts, name_of);
+    }
+    let switched = contacts.iter().filter_map(|(id, contact)| match contact {
+        Contact::Quorate(Status::Switched(switched)) if switched.cluster == own.survey.cluster => Some((*id, switched)),
+        _ => None,
+    });
+    let switched: Vec<_> = switched.collect();
+    if !switched.is_empty() {
+        return join(own, &switched, name_of);
+    }
+    if !members.iter().any(|member| member.id == own.survey.member) {
+        return Verdict::Wait(vec![NO_MEMBER.to_owned()]);
+    }
+    let mut present = BTreeMap::from([(own.survey.member, own)]);
+    let mut reasons = Vec::new();
+    let without: Vec<&String> = waiting(own, contacts).flat_map(|member| &member.without).collect();
+    for member in members.iter().filter(|member| member.id != own.survey.member) {
+        let name = name_of(member.id);
+        let is_gone = without
+            .iter()
+            .any(|gone| **gone == member.name || **gone == MemberId(member.id).to_string());
+        match contacts.get(&member.id) {
+            Some(Contact::Quorate(Status::Waiting(other)))
+                if (other.survey.cluster, other.survey.member) == (own.survey.cluster, member.id) =>
+            {
+                if other.survey.state.contradicts(&own.survey.state) {
+                    reasons.push(format!("{name} has other data at the same log entry: restore one snapshot on all members"));
+                }
+                present.insert(member.id, other);
+            }
+            Some(Contact::Quorate(Status::Starting)) => reasons.push(format!("{name} is starting")),
+            Some(Contact::Quorate(_)) => reasons.push(format!(
+                "{name} runs Quorate with other data: give it its directory of this etcd cluster, or of the same restore"
+            )),
+            Some(Contact::RunsEtcd) => reasons.push(format!("{name} still runs etcd")),
+            Some(Contact::Unreachable(_)) | None if is_gone => {}
+            Some(Contact::Unreachable(why)) => reasons.push(format!(
+                "{name} does not respond ({why}): start Quorate there, or add --convert-without={name} if it is gone for good"
+            )),
+            None => reasons.push(format!("{name} has no usable peer URL: add --convert-without={name}")),
+        }
+    }
+    if !reasons.is_empty() {
+        return Verdict::Wait(reasons);
+    }
+    let voters = || members.iter().filter(|member| !member.is_learner);
+    let candidates: Vec<_> = voters().filter_map(|member| present.get(&member.id)).collect();
+    if 2 * candidates.len() <= voters().count() {
+        return Verdict::Wait(vec![
+            "the members that are left are no majority, so they may lack acknowledged writes: to accept that, stop all but \
+             the one with the most advanced log, and start it with --force-new-cluster"
+                .to_owned(),
+        ]);
+    }
+    let founder = candidates
+        .iter()
+        .max_by_key(|member| (member.survey.state.position(), member.survey.member));
+    match founder.map(|founder| founder.survey.member) {
+        Some(founder) if founder != own.survey.member => {
+            Verdict::Wait(vec![format!("{} converts the data", name_of(founder))])
+        }
+        _ => Verdict::Found(plan(own, own.survey.members.clone(), &present)),
+    }
+}
+
+const NO_MEMBER: &str =
+    "the cluster does not list this member: if it was removed, empty its directory and add it again";
+
+fn plan(own: &Waiting, mut members: Vec<ListedMember>, present: &BTreeMap<u64, &Waiting>) -> Plan {
+    for member in &mut members {
+        if let Some(found) = present.get(&member.id) {
+            member.name = found.name.clone();
+        }
+    }
+    Plan {
+        id: 0,
+        founder: own.survey.member,
+        term: present
+            .values()
+            .map(|member| member.survey.term)
+            .max()
+            .unwrap_or_default(),
+        members,
+        compared: present.iter().map(|(id, member)| (*id, member.survey.state)).collect(),
+    }
+}
+
+fn join(own: &Waiting, switched: &[(u64, &Switched)], name_of: impl Fn(u64) -> String) -> Verdict {
+    let id = own.survey.member;
+    // A restore with the same flags gives the same ids, and so does an old copy of the directory.
+    if let Some((peer, _)) = switched.iter().find(|(_, peer)| peer.started.contains(&id)) {
+        return Verdict::Wait(vec![format!(
+            "{} has data in which this member has already served. For a restore, restore the snapshot on all members. \
+             To undo `quoratectl to-etcd`, put member.quorate back. Otherwise remove this member, empty its directory and add it again",
+            name_of(*peer)
+        )]);
+    }
+    let state = &own.survey.state;
+    let plans = || switched.iter().map(|(_, peer)| *peer);
+    let serving = plans().find(|peer| peer.serves);
+    let compared = plans().find(|peer| {
+        let compared = peer.plan.compared.get(&id);
+        compared.is_some_and(|then| then.position() == state.position() && !then.contradicts(state))
+    });
+    match serving.or(compared) {
+        Some(peer) if peer.plan.members.iter().all(|member| member.id != id) => {
+            Verdict::Wait(vec![NO_MEMBER.to_owned()])
+        }
+        Some(peer) if peer.plan.founder != id => Verdict::Join(peer.plan.clone()),
+        _ => {
+            let reason = |(peer, _): &(u64, &Switched)| {
+                format!(
+                    "{} has switched without this member's present log, and has no quorum. Start the other members that \
+                     have switched. If etcd has run here since, stop that member and put its member.etcd back",
+                    name_of(*peer)
+                )
+            };
+            Verdict::Wait(switched.iter().map(reason).collect())
+        }
+    }
+}
+
+fn found_alone(own: &Waiting, contacts: &Contacts, name_of: impl Fn(u64) -> String) -> Verdict {
+    let running = contacts
+        .iter()
+        .filter(|(_, contact)| !matches!(contact, Contact::Unreachable(_)));
+    let reason = |(id, _): (&u64, _)| format!("{} responds: stop it, or remove --force-new-cluster", name_of(*id));
+    let reasons: Vec<_> = running.map(reason).collect();
+    if !reasons.is_empty() {
+        return Verdict::Wait(reasons);
+    }
+    let Some(listed) = own.survey.members.iter().find(|member| member.id == own.survey.member) else {
+        return Verdict::Wait(vec![NO_MEMBER.to_owned()]);
+    };
+    let alone = ListedMember {
+        is_learner: false,
+        ..listed.clone()
+    };
+    Verdict::Found(plan(own, vec![alone], &BTreeMap::from([(own.survey.member, own)])))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+use super::*;
+use quorate_datadir::convert::{LogState, Survey};
+
+/// Member `id` of the cluster `m1`, `m2`, `m3`, whose log ends at this term and index.
+fn member(id: u64, term: u64, index: u64) -> Waiting {
+    let listed = |id| ListedMember {
+        id,
+        name: format!("m{id}"),
+        peer_urls: Vec::new(),
+        client_urls: Vec::new(),
+        is_learner: false,
+    };
+    Waiting {
+        survey: Survey {
+            cluster: 9,
+            member: id,
+            term,
+            state: LogState {
+                last_term: term,
+                last_index: index,
+                applied: index,
+                revision: index as i64,
+            },
+            members: (1..=3).map(listed).collect(),
+        },
+        name: format!("m{id}"),
+        without: Vec::new(),
+    }
+}
+
+fn waits(member: &Waiting) -> (u64, Contact) {
+    (member.survey.member, Contact::Quorate(Status::Waiting(member.clone())))
+}
+
+fn down(id: u64) -> (u64, Contact) {
+    (id, Contact::Unreachable("refused".to_owned()))
+}
+
+fn switched(id: u64, plan: &Plan, started: &[u64]) -> (u64, Contact) {
+    let status = Switched {
+        cluster: 9,
+        plan: plan.clone(),
+        started: started.to_vec(),
+        serves: !started.is_empty(),
+    };
+    (id, Contact::Quorate(Status::Switched(status)))
+}
+
+#[track_caller]
+fn assert_waits(own: &Waiting, contacts: [(u64, Contact); 2], text: &str) {
+    match decide(own, &contacts.into(), false) {
+        Verdict::Wait(reasons) => assert!(reasons.concat().contains(text), "{reasons:?}"),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[track_caller]
+fn founded(own: &Waiting, contacts: [(u64, Contact); 2]) -> Plan {
+    match decide(own, &contacts.into(), false) {
+        Verdict::Found(plan) => plan,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_later_term_founds_and_not_the_longer_log() {
+    let [one, two, three] = [member(1, 3, 10), member(2, 2, 99), member(3, 3, 9)];
+    let plan = founded(&one, [waits(&two), waits(&three)]);
+    assert_eq!((plan.founder, plan.term, plan.compared.len()), (1, 3, 3));
+    assert_waits(&two, [waits(&one), waits(&three)], "m1 converts");
+    assert_eq!(
+        decide(&two, &[switched(1, &plan, &[]), down(3)].into(), false),
+        Verdict::Join(plan)
+    );
+}
+
+#[test]
+fn a_member_is_left_out_only_on_request_and_only_from_a_majority() {
+    let [mut one, two] = [member(1, 2, 9), member(2, 2, 10)];
+    assert_waits(&two, [waits(&one), down(3)], "--convert-without=m3");
+    one.without = vec!["m3".to_owned(), "m2".to_owned()];
+    assert_waits(&two, [waits(&one), (3, Contact::RunsEtcd)], "m3 still runs etcd");
+    assert_waits(&one, [down(2), down(3)], "no majority");
+    let plan = founded(&two, [waits(&one), down(3)]);
+    assert_eq!(plan.members.len(), 3);
+    let late = member(3, 2, 11);
+    assert_waits(&late, [down(1), switched(2, &plan, &[])], "has no quorum");
+    assert_eq!(
+        decide(&late, &[down(1), switched(2, &plan, &[1, 2])].into(), false),
+        Verdict::Join(plan)
+    );
+}
+
+#[test]
+fn a_member_on_which_etcd_has_written_since_does_not_vote() {
+    let plan = founded(&member(3, 2, 10), [waits(&member(1, 2, 5)), waits(&member(2, 2, 10))]);
+    assert_waits(
+        &member(1, 3, 11),
+        [down(2), switched(3, &plan, &[])],
+        "put its member.etcd back",
+    );
+}
+
+#[test]
+fn a_restore_joins_no_cluster_with_other_data() {
+    let [one, two, three] = [1, 2, 3].map(|id| member(id, 1, 3));
+    let plan = founded(&three, [waits(&one), waits(&two)]);
+    assert_waits(
+        &one,
+        [switched(2, &plan, &[1, 2, 3]), down(3)],
+        "restore the snapshot on all",
+    );
+    let mut other = two.clone();
+    other.survey.state.revision += 1;
+    assert_waits(&three, [waits(&one), waits(&other)], "restore one snapshot");
+    other.survey.cluster += 1;
+    assert_waits(&three, [waits(&one), waits(&other)], "other data");
+}
+
+#[test]
+fn the_newest_log_says_who_is_a_member() {
+    let [mut one, two, three] = [member(1, 2, 11), member(2, 2, 10), member(3, 2, 10)];
+    one.survey.members.pop();
+    assert_eq!(founded(&one, [waits(&two), down(3)]).members.len(), 2);
+    assert_waits(&three, [waits(&one), waits(&two)], "does not list this member");
+}
+
+#[test]
+fn a_forced_start_waits_until_no_other_member_responds() {
+    let one = member(1, 2, 10);
+    let forced = |other| decide(&one, &[other, down(3)].into(), true);
+    assert!(matches!(forced((2, Contact::RunsEtcd)), Verdict::Wait(_)));
+    assert!(matches!(forced(down(2)), Verdict::Found(plan) if plan.members.len() == 1));
+}
