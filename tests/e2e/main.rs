@@ -28,6 +28,7 @@
 //! - [`metrics`]: the metrics page; [`members`]: member commands that one process can serve.
 //!
 //! Clusters:
+//! - [`in_place`]: members that start on etcd's data directory, and the way back;
 //! - [`discovery`]: how members find each other in DNS and at a discovery service; [`auto`]: members that find out
 //!   whether they found a cluster or join one; [`member_status`]: what a member says of itself meanwhile;
 //!   [`corruption`]: members whose data can't be read;
@@ -77,6 +78,7 @@ mod gateway_clients;
 mod handover;
 mod http;
 mod import;
+mod in_place;
 mod inspect;
 mod latency;
 mod leases;

@@ -9,6 +9,7 @@
 //! - [`planted`]: missing syncs that the search must find.
 
 mod commands;
+mod conversion;
 mod disk;
 mod ledger;
 mod members;

@@ -187,14 +187,14 @@ fn has_not_ended(node: &mut Node) -> Result<(), Violation> {
     }
 }
 
-fn give_disk(cluster: &mut Cluster, member: usize) -> Disk {
+pub fn give_disk(cluster: &mut Cluster, member: usize) -> Disk {
     let disk = Disk::mount(cluster.dir().join(format!("disk{member}")));
     let flag = format!("--data-dir={}/data", disk.path().display());
     cluster[member].config.extra.push(flag);
     disk
 }
 
-fn unsynced(random: &mut StdRng) -> Unsynced {
+pub fn unsynced(random: &mut StdRng) -> Unsynced {
     if random.random() {
         Unsynced::Lost
     } else {
