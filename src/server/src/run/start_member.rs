@@ -43,9 +43,11 @@ pub(super) async fn open(
     if !config.is_suspended {
         let settings = config.clone();
         let state = state.clone();
-        let convert = move |sources: &Sources<'_>| {
-            conversion::run(&settings, sources, &|status| state.publish_conversion(status))
+        let publish = move |status| {
+            super::systemd::extend_start_timeout();
+            state.publish_conversion(status);
         };
+        let convert = move |sources: &Sources<'_>| conversion::run(&settings, sources, &publish);
         client.clone().run(convert).await?.map_err(Failure::Conversion)?;
     }
     let prepare = move |sources: &Sources<'_>| bootstrap::prepare(&settings, sources);
