@@ -4,6 +4,7 @@
 //!   change;
 //! - [`tokens`]: how users are recognised; [`passwords`]: logins under load, and where passwords may not appear;
 //! - [`certificates`]: names in certificates; [`foreign_tokens`]: tokens of copied disks and of the last release;
+//! - [`spiffe`]: URI names in certificates, for every API;
 //! - [`password_file`]: members and clients read the same file;
 //! - [`watches`]: watches that began before users had to log in;
 //! - [`v2`]: the v2 API while v3 users have to log in.
@@ -14,6 +15,7 @@ mod lagging_members;
 mod password_file;
 mod passwords;
 mod permissions;
+mod spiffe;
 mod tokens;
 mod v2;
 mod watches;

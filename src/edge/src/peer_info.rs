@@ -12,8 +12,8 @@ pub struct PeerInfo {
 }
 
 impl PeerInfo {
-    pub fn common_name(&self) -> Option<&str> {
-        self.tls.as_ref()?.common_name.as_deref()
+    pub fn certificate_name(&self) -> Option<&str> {
+        self.tls.as_ref()?.name.as_deref()
     }
 }
 
@@ -22,6 +22,7 @@ impl PeerInfo {
 pub struct TlsPeer {
     /// Whether the client presented a certificate. A presented certificate has been verified.
     pub has_certificate: bool,
-    /// Common name in the subject of that certificate, if there is one and it is not empty.
-    pub common_name: Option<String>,
+    /// The name in that certificate: its SPIFFE ID if the listener has a trust domain, else its common name. Every API
+    /// takes it from here, so that a certificate is the same user in all of them. It is never empty.
+    pub name: Option<String>,
 }

@@ -13,7 +13,7 @@
 //! * [`files`] — reads PEM files, also those that an editor saved as UTF-16, with errors that name the file;
 //! * [`suites`] — cipher suites and versions by the names that etcd's flags use; `key_exchange` — further groups;
 //! * [`address`] — whether a certificate may be used from the address that its owner connects from;
-//! * [`identity`] — what a verified certificate says about its owner;
+//! * [`identity`] — what a verified certificate says about its owner; [`spiffe`] — URI names as identities;
 //! * [`self_signed`] — the certificates that a member generates for `--auto-tls` and `--peer-auto-tls`;
 //! * [`handshake_error`] — the text that says why a handshake failed;
 //! * `reload` — rebuilds a configuration when its files change;
@@ -50,6 +50,7 @@ mod reload;
 pub mod self_signed;
 pub mod server;
 mod signature;
+pub mod spiffe;
 pub mod suites;
 mod unverified;
 mod verify;

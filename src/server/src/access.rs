@@ -202,7 +202,7 @@ pub fn future_principal(member: &Member, caller: Caller<'_>) -> Principal {
     let auth_revision = member.store.auth(|auth| auth.revision());
     let name = match member.users.identify(&member.store, auth_revision, caller) {
         // The certificate's user may be added later.
-        Ok(Some(_)) if caller.token().is_none() => caller.common_name().map(|name| name.to_owned().into()),
+        Ok(Some(_)) if caller.token().is_none() => caller.certificate_name().map(|name| name.to_owned().into()),
         Ok(Some(CallerIdentity {
             permissions: Some(permissions),
             is_stale: false,

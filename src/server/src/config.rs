@@ -353,6 +353,10 @@ pub struct TlsFiles {
     pub allowed_cns: Vec<String>,
     /// Empty: any host name.
     pub allowed_hostnames: Vec<String>,
+    /// SPIFFE IDs. Empty: URI names don't count. Peers only.
+    pub allowed_uris: Vec<String>,
+    /// The domain whose SPIFFE IDs name users. `None`: URI names don't count. Clients only.
+    pub trust_domain: Option<String>,
     /// Whether a peer may connect from an address that its certificate does not name. Peers only.
     pub skip_client_san_verification: bool,
     /// Whether to generate a certificate if none is given.

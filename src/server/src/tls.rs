@@ -130,6 +130,7 @@ pub fn peer_dialler(config: &Config) -> Option<ClientTlsOptions> {
         crl_file: files.crl_file.clone(),
         allowed_hostnames: files.allowed_hostnames.clone(),
         allowed_cns: files.allowed_cns.clone(),
+        allowed_uris: files.allowed_uris.clone(),
         ..common
     })
 }
@@ -147,6 +148,8 @@ fn server_options(files: &TlsFiles, config: &Config) -> ServerTlsOptions {
         crl_file: rules.crl_file,
         allowed_hostnames: rules.allowed_hostnames,
         allowed_cns: rules.allowed_cns,
+        allowed_uris: rules.allowed_uris,
+        trust_domain: rules.trust_domain,
         min_version: config.tls_min_version,
         max_version: config.tls_max_version,
         cipher_suites: config.cipher_suites.clone(),

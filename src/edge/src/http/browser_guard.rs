@@ -171,7 +171,7 @@ mod tests {
         let request = request.body(()).unwrap();
         let tls = TlsPeer {
             has_certificate,
-            common_name: None,
+            name: None,
         };
         let peer = PeerInfo {
             addr: from.parse().ok(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_runtime::tls::{AddressError, CertificateIdentity, ServerTls, explain};
+use quorate_runtime::tls::{AddressError, ServerTls, explain};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
@@ -337,7 +337,7 @@ async fn handshake(
             }
             TlsPeer {
                 has_certificate: true,
-                common_name: CertificateIdentity::of(certificate).and_then(|identity| identity.common_name),
+                name: tls.client_name(certificate),
             }
         }
     };

@@ -55,10 +55,10 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Common name of the caller's own certificate. A gateway's certificate says nothing about the gateway's client.
-    pub fn common_name(self) -> Option<&'a str> {
+    /// The name in the caller's own certificate. A gateway's certificate says nothing about the gateway's client.
+    pub fn certificate_name(self) -> Option<&'a str> {
         match self.api() {
-            ClientApi::Grpc | ClientApi::Console => self.0.peer.common_name(),
+            ClientApi::Grpc | ClientApi::Console => self.0.peer.certificate_name(),
             ClientApi::JsonGateway => None,
         }
     }
@@ -68,16 +68,16 @@ impl<'a> Caller<'a> {
         self.0.user.get_or_init(|| user.clone());
     }
 
-    /// The name for statistics, rate limits and the audit log: the user, else the common name of the connection's
+    /// The name for statistics, rate limits and the audit log: the user, else the name in the connection's
     /// certificate, else empty. It grants no permission.
     pub fn name(self) -> &'a [u8] {
         match self.0.user.get() {
             Some(user) => user,
-            None => self.0.peer.common_name().unwrap_or_default().as_bytes(),
+            None => self.0.peer.certificate_name().unwrap_or_default().as_bytes(),
         }
     }
 
-    /// Whether the caller has presented a verified certificate of its own, with or without a common name.
+    /// Whether the caller has presented a verified certificate of its own, with or without a name.
     pub fn has_certificate(self) -> bool {
         self.api() != ClientApi::JsonGateway && self.0.peer.tls.as_ref().is_some_and(|tls| tls.has_certificate)
     }
@@ -119,7 +119,7 @@ mod tests {
             addr: Some(([10, 0, 0, 1], 4000).into()),
             tls: Some(TlsPeer {
                 has_certificate: true,
-                common_name: Some("root".into()),
+                name: Some("root".into()),
             }),
         };
         CallContext::new(Arc::new(peer), metadata, None)
@@ -141,15 +141,15 @@ mod tests {
     /// etcd's gateway dialled with the server's certificate, so its callers got the permissions of that certificate's
     /// name (CVE-2018-16886).
     #[test]
-    fn a_gateway_call_has_no_common_name() {
+    fn a_gateway_call_has_no_certificate_name() {
         let direct = call(&[]);
         assert_eq!(direct.caller().address(), Some(([10, 0, 0, 1], 4000).into()));
         assert_eq!(direct.caller().api(), ClientApi::Grpc);
-        assert_eq!(direct.caller().common_name(), Some("root"));
+        assert_eq!(direct.caller().certificate_name(), Some("root"));
         let ours = CallContext::of_json(direct.peer.clone(), HeaderMap::new(), None);
         for through in [call(&[("grpcgateway-accept", b"")]), ours] {
             assert_eq!(through.caller().api(), ClientApi::JsonGateway);
-            assert_eq!(through.caller().common_name(), None);
+            assert_eq!(through.caller().certificate_name(), None);
         }
     }
 }

@@ -102,6 +102,22 @@ impl Authority {
         }
     }
 
+    /// A certificate for both server and client use, with these URIs and addresses as its names.
+    pub fn workload(&self, uris: &[&str], addresses: &[&str]) -> Leaf {
+        let addresses: Vec<_> = addresses.iter().map(|address| (*address).to_owned()).collect();
+        let mut params = CertificateParams::new(addresses).unwrap();
+        let uris = uris.iter().map(|uri| rcgen::SanType::URI((*uri).try_into().unwrap()));
+        params.subject_alt_names.extend(uris);
+        let serial = self.next_serial.fetch_add(1, Ordering::SeqCst);
+        params.serial_number = Some(SerialNumber::from(serial));
+        let key = KeyPair::generate().unwrap();
+        Leaf {
+            cert: params.signed_by(&key, &self.issuer).unwrap().pem(),
+            key: key.serialize_pem(),
+            serial,
+        }
+    }
+
     pub fn server(&self) -> Leaf {
         self.leaf("localhost", "server", ExtendedKeyUsagePurpose::ServerAuth, false)
     }

@@ -138,7 +138,7 @@ impl Api for FakeApi {
                 broken: op == b'B',
             }))),
             b'n' => Ok(Reply::Message(
-                call.caller().common_name().unwrap_or_default().to_owned().into(),
+                call.caller().certificate_name().unwrap_or_default().to_owned().into(),
             )),
             b'v' => call
                 .client_api_version()

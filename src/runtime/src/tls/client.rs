@@ -55,6 +55,9 @@ pub struct ClientTlsOptions {
     pub allowed_hostnames: Vec<String>,
     /// The server's certificate must have one of these as common name. Empty allows all.
     pub allowed_cns: Vec<String>,
+    /// The server's certificate must have one of these SPIFFE IDs as its only URI. It then needs the dialled name only
+    /// if it names hosts or addresses. Empty allows all.
+    pub allowed_uris: Vec<String>,
     /// The domain whose SRV records named the server. The certificate must be valid for this domain, or for a dialled
     /// name in it, because a forged record could name any host that has a certificate.
     pub discovery_domain: Option<String>,
@@ -243,7 +246,8 @@ fn server_verifier(
         options.crl_file.as_deref(),
         &options.allowed_hostnames,
         &options.allowed_cns,
-    )?;
+    )?
+    .with_spiffe(&options.allowed_uris, None);
     let verifier = Verifier::new(trusted, rules, algorithms);
     Ok(Arc::new(
         verifier.with_discovery_domain(options.discovery_domain.clone()),

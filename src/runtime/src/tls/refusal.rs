@@ -53,6 +53,8 @@ pub(super) enum Refusal {
     Revoked,
     #[error("it has none of the allowed names")]
     NotAllowed,
+    #[error("x509: certificate has no acceptable SPIFFE ID: {0}")]
+    Spiffe(String),
 }
 
 impl Refusal {
@@ -85,6 +87,7 @@ impl Refusal {
             | Self::Policies
             | Self::OtherHost { .. }
             | Self::NoHost { .. }
+            | Self::Spiffe(_)
             | Self::NotAllowed => CertificateError::NotValidForName,
             Self::Revoked => CertificateError::Revoked,
         }

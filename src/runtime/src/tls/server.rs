@@ -16,11 +16,11 @@ use tokio_rustls::server::TlsStream;
 use tracing::{info, warn};
 
 use super::address::{self, AddressError, SystemResolver};
-use super::certificate::Validity;
+use super::certificate::{Certificate, Validity};
 use super::reload::{FileBacked, HasValidity, ReloadStatus};
 use super::suites::{self, TlsVersion};
 use super::verify::{Rules, Verifier};
-use super::{Error, credentials, files, refusal};
+use super::{Error, credentials, files, refusal, spiffe};
 
 /// How many sessions TLS 1.2 clients can resume by id.
 const SESSIONS_MAX: usize = 1024;
@@ -39,6 +39,10 @@ pub struct ServerTlsOptions {
     pub allowed_hostnames: Vec<String>,
     /// A client certificate must have one of these as common name. Empty allows all.
     pub allowed_cns: Vec<String>,
+    /// A client certificate must have one of these SPIFFE IDs as its only URI. Empty allows all.
+    pub allowed_uris: Vec<String>,
+    /// A client certificate with a URI must have a SPIFFE ID of this domain, which is then the client's name.
+    pub trust_domain: Option<String>,
     /// Accept a client certificate that names addresses or hosts only from there; see [`address`].
     pub check_addresses: bool,
     pub min_version: TlsVersion,
@@ -177,6 +181,14 @@ impl ServerTls {
         self.followed.reload_status()
     }
 
+    /// The name of the client with this verified certificate: its SPIFFE ID if a trust domain is set and it has one,
+    /// else its common name.
+    pub fn client_name(&self, certificate: &CertificateDer<'_>) -> Option<String> {
+        let (leaf, _) = Certificate::parse(certificate).ok()?;
+        let name = spiffe::client_name(&leaf, self.options.trust_domain.as_deref()).ok()?;
+        name.map(str::to_owned)
+    }
+
     /// Whether a client may use this verified certificate from this address. Always true unless `check_addresses` is
     /// set. May wait for DNS lookups.
     pub async fn check_address(&self, certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), AddressError> {
@@ -232,7 +244,8 @@ fn client_verifier(options: &ServerTlsOptions, provider: &CryptoProvider) -> Res
         options.crl_file.as_deref(),
         &options.allowed_hostnames,
         &options.allowed_cns,
-    )?;
+    )?
+    .with_spiffe(&options.allowed_uris, options.trust_domain.as_deref());
     let algorithms = provider.signature_verification_algorithms;
     Ok(Some(Arc::new(Verifier::new(trusted, rules, algorithms))))
 }

@@ -4,7 +4,7 @@
 //! ```text
 //! certificates of a handshake ─► chain: does it lead to a trusted one?
 //!                             ─► names: is it the host that was dialled?
-//!                             ─► rules: revoked serial numbers, allowed names
+//!                             ─► rules: revoked serial numbers, allowed names, SPIFFE IDs
 //! signature over the handshake ─► signature: does the other side hold the key?
 //! ```
 
@@ -20,7 +20,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use super::certificate::{Certificate, Purpose};
 use super::chain::{self, PeerCertificate, TrustStore};
 use super::refusal::Refusal;
-use super::{Error, files, signature};
+use super::{Error, files, signature, spiffe};
 
 /// Checks of certificates besides their chain.
 #[derive(Debug)]
@@ -30,6 +30,8 @@ pub(super) struct Rules {
     revoked: HashSet<Vec<u8>>,
     hostnames: Vec<String>,
     common_names: Vec<String>,
+    uris: Vec<String>,
+    trust_domain: Option<String>,
 }
 
 impl Rules {
@@ -43,7 +45,34 @@ impl Rules {
             revoked: crl_file.map(files::revoked_serials).transpose()?.unwrap_or_default(),
             hostnames: hostnames.to_vec(),
             common_names: common_names.to_vec(),
+            uris: Vec::new(),
+            trust_domain: None,
         })
+    }
+
+    pub(super) fn with_spiffe(self, uris: &[String], trust_domain: Option<&str>) -> Self {
+        Self {
+            uris: uris.to_vec(),
+            trust_domain: trust_domain.map(str::to_owned),
+            ..self
+        }
+    }
+
+    /// Whether the list of IDs takes the place of the dialled host. SPIFFE certificates usually name no host.
+    fn goes_by_id_alone(&self, leaf: &Certificate) -> bool {
+        !self.uris.is_empty() && leaf.names.hosts.is_empty() && leaf.names.addresses.is_empty()
+    }
+
+    fn check_id(&self, leaf: &Certificate) -> Result<(), Refusal> {
+        spiffe::client_name(leaf, self.trust_domain.as_deref())?;
+        if self.uris.is_empty() {
+            return Ok(());
+        }
+        match spiffe::id_of(leaf)? {
+            Some(id) if self.uris.iter().any(|allowed| allowed == id) => Ok(()),
+            Some(id) => Err(Refusal::Spiffe(format!("{id:?} is not among the allowed URIs"))),
+            None => Err(Refusal::Spiffe("it has no URI name".to_owned())),
+        }
     }
 
     fn check(&self, leaf: &Certificate, intermediates: &[PeerCertificate<'_>]) -> Result<(), Refusal> {
@@ -51,6 +80,7 @@ impl Rules {
         if all.any(|certificate| self.revoked.contains(&certificate.serial)) {
             return Err(Refusal::Revoked);
         }
+        self.check_id(leaf)?;
         // As in etcd, an empty common name in the list allows certificates without one.
         let common_name = leaf.common_name.clone().unwrap_or_default();
         let is_allowed = (self.hostnames.is_empty()
@@ -110,7 +140,7 @@ impl Verifier {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         chain::check(&self.trusted, &leaf, &intermediates, purpose, now, &self.algorithms)?;
         let PeerCertificate { certificate: leaf, .. } = &leaf;
-        if let Some(host) = host {
+        if let Some(host) = host.filter(|_| !self.rules.goes_by_id_alone(leaf)) {
             self.check_name(leaf, &host.to_str())?;
         }
         signature::check_key(&leaf.key).map_err(Refusal::Key)?;

@@ -20,6 +20,7 @@ pub struct Users {
     passwords: Arc<Passwords>,
     /// The sessions of callers with a certificate. `None`: certificates name no users.
     certificates: Option<Sessions>,
+    has_trust_domain: bool,
 }
 
 impl Users {
@@ -31,6 +32,7 @@ impl Users {
             recovery: RecoveryTokens::default(),
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
             certificates: by_certificate.then(Sessions::default),
+            has_trust_domain: config.client_tls.trust_domain.is_some(),
         })
     }
 
@@ -41,7 +43,7 @@ impl Users {
                 .tokens
                 .session(store, token.expose())
                 .ok_or(Error::InvalidAuthToken)?,
-            None => match (&self.certificates, caller.common_name()) {
+            None => match (&self.certificates, caller.certificate_name()) {
                 (Some(sessions), Some(name)) => of_certificate(sessions, name),
                 _ => return Ok(None),
             },
@@ -79,6 +81,12 @@ impl Users {
     /// Whether certificates name users.
     pub fn accepts_certificates(&self) -> bool {
         self.certificates.is_some()
+    }
+
+    /// Whether the user of every certificate is its common name. An import relies on that to tell if it would lock
+    /// itself out.
+    pub fn goes_by_common_names(&self) -> bool {
+        self.accepts_certificates() && !self.has_trust_domain
     }
 
     /// Checks the password of a user of the v2 API. `hash` is `None` if there is no such user.

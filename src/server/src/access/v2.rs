@@ -247,7 +247,7 @@ impl V2Caller {
         let find = |name: &str| member.store.auth(|auth| User::find(&auth.v2, name));
         if self.authorization.is_none() {
             let peer = Some(&self.peer).filter(|_| member.users.accepts_certificates());
-            let name = peer.and_then(|peer| peer.tls.as_ref()?.common_name.as_deref());
+            let name = peer.and_then(|peer| peer.certificate_name());
             return Ok(name.and_then(find));
         }
         let (name, password) = self.credentials().ok_or(Error::PermissionDenied)?;
@@ -275,7 +275,7 @@ impl V2Caller {
     pub fn name(&self) -> &[u8] {
         match self.user.get() {
             Some(user) => user,
-            None => self.peer.common_name().unwrap_or_default().as_bytes(),
+            None => self.peer.certificate_name().unwrap_or_default().as_bytes(),
         }
     }
 

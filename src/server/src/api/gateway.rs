@@ -167,7 +167,7 @@ impl Gateway {
     /// Whether the client may believe that it is known by the name in its certificate. As in etcd, a certificate names
     /// users only in gRPC calls.
     fn expects_name(&self, member: &Member, peer: &PeerInfo) -> bool {
-        let has_name = peer.tls.as_ref().is_some_and(|tls| tls.common_name.is_some());
+        let has_name = peer.certificate_name().is_some();
         self.0.names_users && has_name && member.store.auth_revision().is_some()
     }
 

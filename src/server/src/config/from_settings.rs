@@ -208,6 +208,7 @@ fn client_tls(settings: &Settings) -> TlsFiles {
         client_cert_auth: settings.bool("client-cert-auth"),
         crl_file: path(settings, "client-crl-file"),
         allowed_hostnames: given_list(settings, "client-cert-allowed-hostname"),
+        trust_domain: Some(settings.text("client-cert-trust-domain")).filter(|domain| !domain.is_empty()),
         auto_tls: settings.bool("auto-tls"),
         ..TlsFiles::default()
     }
@@ -224,6 +225,8 @@ fn peer_tls(settings: &Settings) -> TlsFiles {
         crl_file: path(settings, "peer-crl-file"),
         allowed_cns: given_list(settings, "peer-cert-allowed-cn"),
         allowed_hostnames: given_list(settings, "peer-cert-allowed-hostname"),
+        allowed_uris: given_list(settings, "peer-cert-allowed-uri"),
+        trust_domain: None,
         skip_client_san_verification: settings.bool("peer-skip-client-san-verification"),
         auto_tls: settings.bool("peer-auto-tls"),
     }

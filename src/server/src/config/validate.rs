@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_runtime::logging::{Level, Record};
-use quorate_runtime::tls::suites;
+use quorate_runtime::tls::{spiffe, suites};
 
 use super::settings::Mode;
 use super::{Config, Exit, TlsFiles};
@@ -86,6 +86,8 @@ pub(super) fn check_listeners(config: &Config, notices: &mut Vec<Record>) -> Res
         return Err(Exit::discovery_failed(error));
     }
     check_required_tls(config)?;
+    check_trust_domain(&config.client_tls)?;
+    check_allowed_uris(config)?;
     check_peer_listeners(config, notices)?;
     check_client_listeners(config, notices)
 }
@@ -107,6 +109,39 @@ fn check_required_tls(config: &Config) -> Result<(), Exit> {
                  listen on 127.0.0.1"
             )));
         }
+    }
+    Ok(())
+}
+
+/// The system's authorities must not vouch for a trust domain, so a CA file is required.
+fn check_trust_domain(tls: &TlsFiles) -> Result<(), Exit> {
+    let Some(domain) = &tls.trust_domain else {
+        return Ok(());
+    };
+    spiffe::check_trust_domain(domain)
+        .map_err(|error| Exit::refused(format_args!("--client-cert-trust-domain is {domain:?}, but {error}")))?;
+    if tls.is_empty() || !tls.client_cert_auth || tls.trusted_ca_file.is_none() {
+        return Err(Exit::refused(
+            "--client-cert-trust-domain needs --cert-file, --client-cert-auth and --trusted-ca-file",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses settings with which a member could connect without one of the IDs.
+fn check_allowed_uris(config: &Config) -> Result<(), Exit> {
+    let tls = &config.peer_tls;
+    if tls.allowed_uris.is_empty() {
+        return Ok(());
+    }
+    for id in &tls.allowed_uris {
+        spiffe::trust_domain_of(id)
+            .map_err(|error| Exit::refused(format_args!("--peer-cert-allowed-uri has {id:?}, but {error}")))?;
+    }
+    if tls.is_empty() || tls.trusted_ca_file.is_none() || !config.listen_peer_urls.iter().all(Url::is_tls) {
+        return Err(Exit::refused(
+            "--peer-cert-allowed-uri needs --peer-cert-file, --peer-trusted-ca-file, and TLS on all --listen-peer-urls",
+        ));
     }
     Ok(())
 }
@@ -246,6 +281,8 @@ fn check_auto_tls(whose: &'static str, tls: &TlsFiles, config: &Config, notices:
         crl_file,
         allowed_cns,
         allowed_hostnames,
+        allowed_uris: _,
+        trust_domain: _,
         skip_client_san_verification: _,
         auto_tls: _,
     } = tls;

@@ -191,6 +191,57 @@ async fn a_disconnect_during_the_handshake_logs_no_warning() {
     assert_eq!(rejected, 1, "{lines:#?}");
 }
 
+/// Each certificate is tried in both directions.
+#[tokio::test]
+async fn spiffe_ids_of_members_matrix() {
+    const ID: &str = "spiffe://example.org/kv";
+    let allowed = format!("--peer-cert-allowed-uri=spiffe://example.org/old,{ID}");
+    let ca = Authority::new();
+    let other = Authority::new();
+    ca.write("own", &ca.workload(&[ID], &["127.0.0.1"]));
+    let (log, _guard) = Log::start();
+    let unlisted = Some("is not among the allowed URIs");
+    for (leaf, refusal) in [
+        (ca.workload(&[ID], &[]), None),
+        (ca.workload(&[ID], &["127.0.0.1"]), None),
+        (
+            ca.workload(&[ID], &["10.0.0.9"]),
+            Some("valid for 10.0.0.9, not 127.0.0.1"),
+        ),
+        (ca.workload(&["spiffe://example.org/app"], &[]), unlisted),
+        (ca.workload(&["spiffe://example.org/kv/below"], &[]), unlisted),
+        (ca.workload(&["spiffe://other.org/kv"], &[]), unlisted),
+        (
+            ca.workload(&[ID, "spiffe://example.org/app"], &[]),
+            Some("it has 2 URI names"),
+        ),
+        (ca.peer(ID), Some("it has no URI name")),
+        (ca.peer_at(&[], ID), Some("it has no URI name")),
+        (other.workload(&[ID], &[]), Some("signed by unknown authority")),
+    ] {
+        log.0.lock().clear();
+        ca.write("tried", &leaf);
+        let strict = member(&ca, "own", &[&allowed]);
+        let tried = member(&ca, "tried", &[]);
+        let [strict_port, tried_port] = [&strict, &tried].map(serve);
+        let incoming = reach(&Dialer::new(&tried).unwrap(), &strict_port.url("https", "127.0.0.1")).await;
+        let outgoing = reach(&Dialer::new(&strict).unwrap(), &tried_port.url("https", "127.0.0.1")).await;
+        let Some(text) = refusal else {
+            assert_eq!((incoming, outgoing), (Ok(()), Ok(())));
+            continue;
+        };
+        assert!(incoming.is_err(), "{text}");
+        log.wait_for(REJECTED, text).await;
+        assert!(outgoing.as_ref().unwrap_err().contains(text), "{outgoing:?}");
+    }
+    // Without the flag, an ID does not stand in for the host.
+    ca.write("tried", &ca.workload(&[ID], &[]));
+    let port = serve(&member(&ca, "tried", &[]));
+    let dialer = Dialer::new(&member(&ca, "own", &[])).unwrap();
+    let error = reach(&dialer, &port.url("https", "127.0.0.1")).await.unwrap_err();
+    assert!(error.contains("not valid for any names"), "{error}");
+}
+
 /// Certificates of members that connect to us. The errors on both sides name the reason of a refusal.
 #[tokio::test]
 async fn certificate_rule_matrix() {

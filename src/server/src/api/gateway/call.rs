@@ -57,7 +57,7 @@ mod tests {
             addr: None,
             tls: Some(TlsPeer {
                 has_certificate: true,
-                common_name: Some("root".to_owned()),
+                name: Some("root".to_owned()),
             }),
         };
         context(&headers.collect(), Arc::new(peer))
@@ -82,7 +82,7 @@ mod tests {
     /// name (CVE-2018-16886).
     #[test]
     fn gateway_caller_never_becomes_server_cn() {
-        assert_eq!(call(&[]).unwrap().caller().common_name(), None);
+        assert_eq!(call(&[]).unwrap().caller().certificate_name(), None);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use axum::response::Response;
 use http::{Method, StatusCode};
 use quorate_edge::http::RequestBody;
 use quorate_edge::http::response::{only_methods, plain_error};
+use quorate_runtime::tls::spiffe;
 use quorate_store::command::{AUTH_KNOWN, Command};
 use quorate_store::tables::auth::v2::V2Users;
 use quorate_store::tables::v2::json::text;
@@ -36,7 +37,10 @@ type HandlerResult = Result<Response, Response>;
 /// `path` is what follows `/v2/auth`.
 pub async fn handle(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request<RequestBody>) -> Response {
     let method = request.method().clone();
-    let names: Vec<_> = path.split('/').skip(1).filter(|name| !name.is_empty()).collect();
+    let names: Vec<_> = match spiffe_user(path) {
+        Some(id) => vec!["users", id],
+        None => path.split('/').skip(1).filter(|name| !name.is_empty()).collect(),
+    };
     let allowed = match names[..] {
         ["users" | "roles"] => "GET",
         ["users" | "roles", _] => "GET,PUT,DELETE",
@@ -62,6 +66,13 @@ pub async fn handle(member: &Arc<Member>, caller: &V2Caller, path: &str, request
         _ => enable(member, caller, &method).await,
     };
     with_cluster_id(result.unwrap_or_else(|refusal| refusal), member)
+}
+
+/// The user in a path below `/v2/auth`, if it is a SPIFFE ID. No other name may have slashes. An ID has no dot
+/// segments, so such a path can't stand for another one.
+pub fn spiffe_user(path: &str) -> Option<&str> {
+    let name = path.strip_prefix("/users/")?;
+    spiffe::trust_domain_of(name).is_ok().then_some(name)
 }
 
 fn list_users(member: &Member) -> Response {

@@ -53,7 +53,7 @@ fn status_of(member: &Member) -> ReplicationStatus {
         can_replicate: member.node.can_reach_level(STANDBYS_KNOWN),
         has_older_member: member.node.has_member_below(STANDBYS_KNOWN),
         can_record: member.node.can_reach_level(CUTOVERS_KNOWN),
-        accepts_certificates: Some(member.users.accepts_certificates()),
+        accepts_certificates: Some(member.users.goes_by_common_names()),
     }
 }
 

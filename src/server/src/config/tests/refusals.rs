@@ -404,7 +404,7 @@ fn the_table_is_consistent() {
         let hidden = flag.support == Support::Dropped && flag.name != "v2-deprecation";
         assert_eq!(flag.help.is_empty(), hidden, "{}", flag.name);
     }
-    assert_eq!(TABLE.len(), 152);
+    assert_eq!(TABLE.len(), 155);
 }
 
 #[test]
@@ -425,5 +425,44 @@ fn plaintext_that_others_can_reach_is_refused_if_tls_is_required() {
         let text = refusal(&[&format!("{flag}={url}"), "--advertise-client-urls=http://127.0.0.1:1"]).unwrap();
         let expected = format!("--require-tls: {flag} has {url}, which other hosts can reach without TLS");
         assert!(text.starts_with(&expected), "{text}");
+    }
+}
+
+#[test]
+fn spiffe_settings_that_would_not_be_enforced_are_refused() {
+    let refusal = |args: &[&str]| load_with(args, &[]).err().map(|exit| exit.error().unwrap().to_owned());
+    let client = [
+        "--client-cert-trust-domain=example.org",
+        "--cert-file=c",
+        "--client-cert-auth",
+        "--trusted-ca-file=a",
+    ];
+    let peer = [
+        "--peer-cert-allowed-uri=spiffe://example.org/kv",
+        "--peer-cert-file=c",
+        "--peer-trusted-ca-file=a",
+        "--listen-peer-urls=https://127.0.0.1:1",
+    ];
+    for (args, key) in [(client, "--key-file=k"), (peer, "--peer-key-file=k")] {
+        assert_eq!(refusal(&[&args[..], &[key]].concat()), None);
+        for missing in &args[1..] {
+            let mut rest: Vec<_> = args.into_iter().filter(|arg| arg != missing).collect();
+            rest.extend(Some(key).filter(|_| *missing != args[1]));
+            assert!(refusal(&rest).unwrap().contains(" needs "), "{missing}");
+        }
+    }
+    for (arg, text) in [
+        (
+            "--client-cert-trust-domain=spiffe://example.org",
+            "a name such as example.org",
+        ),
+        ("--client-cert-trust-domain=a.org,b.org", "a name such as example.org"),
+        ("--peer-cert-allowed-uri=", "has the form spiffe://DOMAIN/PATH"),
+        (
+            "--peer-cert-allowed-uri=spiffe://example.org/*",
+            "the segments of a path",
+        ),
+    ] {
+        assert!(refusal(&[arg]).unwrap().contains(text), "{arg}");
     }
 }

@@ -28,6 +28,7 @@ fn defaults_are_etcds() {
         initial_cluster_token: "etcd-cluster".into(),
         initial_cluster_size: None,
         force_new_cluster: false,
+        convert_without: Vec::new(),
         is_suspended: false,
         expected_cluster: None,
         superseded: Default::default(),
@@ -125,6 +126,7 @@ fn every_supported_flag_takes_effect() {
         }),
         ("--force-new-cluster", |c| c.force_new_cluster),
         ("--force-new-cluster-member=default", |c| c.force_new_cluster),
+        ("--convert-without=a, b,", |c| c.convert_without == ["a", "b"]),
         ("--suspend-start", |c| c.is_suspended),
         ("--stop-wait=100s", |c| c.stop_wait == Duration::from_secs(100)),
         ("--auto-disarm-nospace", |c| c.auto_disarm_nospace),
@@ -390,6 +392,23 @@ fn every_supported_flag_takes_effect() {
         per_million: 7,
     };
     assert_eq!(config(&traced).tracing, Some(expected));
+    let spiffe = [
+        "--client-cert-trust-domain=a.org",
+        "--cert-file=c",
+        "--client-cert-auth",
+        "--trusted-ca-file=a",
+        "--peer-cert-allowed-uri=spiffe://a.org/m0,spiffe://a.org/m1",
+        "--peer-cert-file=c",
+        "--peer-key-file=k",
+        "--peer-trusted-ca-file=a",
+        "--listen-peer-urls=https://127.0.0.1:1",
+    ];
+    let with_ids = config(&spiffe);
+    assert_eq!(with_ids.client_tls.trust_domain.as_deref(), Some("a.org"));
+    assert_eq!(
+        with_ids.peer_tls.allowed_uris,
+        ["spiffe://a.org/m0", "spiffe://a.org/m1"]
+    );
     // Every supported flag of the table must be tested here.
     for flag in TABLE.iter().filter(|flag| flag.support == Support::Full) {
         let tested = cases
@@ -407,6 +426,7 @@ fn every_supported_flag_takes_effect() {
             .chain(logins)
             .chain(operated)
             .chain(traced)
+            .chain(spiffe)
             .chain(fallback);
         assert!(
             tested
