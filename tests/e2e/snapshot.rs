@@ -286,6 +286,33 @@ fn what_is_no_snapshot_is_refused_and_leaves_nothing() {
     assert_eq!(std::fs::read_dir(&target).unwrap().count(), 1);
 }
 
+/// etcd's runbooks restore the database of a dead member as a last resort.
+#[test]
+fn a_store_file_is_refused_with_the_command_that_restores_it() {
+    let dir = TestDir::new();
+    let mut node = Node::start(Config::new(binary(), dir.path()));
+    node.kill();
+    let data_dir = node.config.data_dir();
+    let ctl = |args: &[&str]| {
+        let mut command = Command::new(binary().path.with_file_name("quoratectl"));
+        let done = command.args(args).current_dir(dir.path()).output().unwrap();
+        (done.status.success(), String::from_utf8(done.stderr).unwrap())
+    };
+    let store = data_dir.join("member/store.redb");
+    let copy = dir.path().join("db");
+    std::fs::copy(&store, &copy).unwrap();
+    let own = format!("--data-dir={}", data_dir.display());
+    for (file, flag) in [(&store, &own[..]), (&data_dir, &own), (&copy, "--data-dir=DATA_DIR")] {
+        let (is_ok, printed) = ctl(&["snapshot", "restore", file.to_str().unwrap(), "--skip-hash-check"]);
+        assert!(
+            !is_ok && printed.contains(&format!("`quoratectl import {flag} --to=NEW_DIR`")),
+            "{printed}"
+        );
+    }
+    let (is_ok, printed) = ctl(&["import", &own, "--to=NEW_DIR"]);
+    assert!(is_ok, "{printed}");
+}
+
 /// Clients that have seen higher revisions must start anew. The log may lie elsewhere.
 #[test]
 fn a_restore_can_raise_the_revision() {

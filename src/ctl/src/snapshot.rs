@@ -1,6 +1,7 @@
 //! `quoratectl snapshot`: what a snapshot contains, and a data directory made from it. `etcdctl snapshot save` takes
 //! snapshots.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -119,10 +120,33 @@ fn verify(file: &Path, output: &mut Output) -> Result<()> {
     Ok(())
 }
 
-/// The errors of a reader don't name the file.
+/// The errors of a reader don't name the file. etcd's runbooks restore `member/snap/db` as a last resort, so a part of
+/// a data directory gets the command that does that here.
 fn find(file: &Path) -> Result<()> {
-    let found = std::fs::metadata(file).map(drop);
-    found.with_context(|| format!("open {}", file.display()))
+    let name = file.display();
+    let found = std::fs::metadata(file).with_context(|| format!("open {name}"))?;
+    let what = match found {
+        _ if found.is_dir() => "a directory",
+        _ if found.is_file() && is_store_file(file) => "the store file of a Quorate member",
+        _ => return Ok(()),
+    };
+    let data_dir = file.ancestors().find(|dir| dir.join("member").is_dir());
+    let data_dir = data_dir.map_or(Path::new("DATA_DIR"), |dir| match dir.as_os_str().is_empty() {
+        true => Path::new("."),
+        false => dir,
+    });
+    bail!(
+        "{name} is {what}, and not a snapshot. To restore from the files of a stopped member, run `quoratectl import \
+         --data-dir={} --to=NEW_DIR`. That needs the whole data directory, because the newest writes are in its log",
+        data_dir.display()
+    )
+}
+
+/// Goes by the magic in `src/store/FORMAT.md`, because a copy may have any name.
+fn is_store_file(file: &Path) -> bool {
+    let mut magic = [0; 16];
+    let read = std::fs::File::open(file).and_then(|mut file| file.read_exact(&mut magic));
+    read.is_ok() && magic == *b"quorate backend\n"
 }
 
 fn format_status(status: &Status, format: Format) -> String {

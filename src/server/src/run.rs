@@ -93,7 +93,11 @@ pub fn main() -> ExitCode {
         Ok(StopReason::Fatal(reason)) => fatal(&telemetry, "stopping after a fatal error", reason),
         Ok(StopReason::Removed) => match config.initial_cluster_state {
             ClusterState::Auto => return reexec::without_data(&config, &telemetry, &stop_signal),
-            _ => warn!("this member has been removed from the cluster; stopping"),
+            // The error is etcd's text, because Bitnami's entrypoint waits for it.
+            _ => warn!(
+                error = "the member has been permanently removed from the cluster",
+                "this member has been removed from the cluster; stopping"
+            ),
         },
         Ok(StopReason::RolledBack) => {
             let path = config.data_dir.clone();

@@ -213,6 +213,8 @@ fn assert_exits_removed(cluster: &mut Cluster, member: usize) {
     let printed = super::logged(&cluster[member], &["warn"]);
     let text = "this member has been removed from the cluster; stopping";
     assert!(printed.iter().any(|(msg, _)| msg == text), "{printed:#?}");
+    let of_etcd = r#""error":"the member has been permanently removed from the cluster""#;
+    assert!(cluster[member].log().contains(of_etcd), "{}", cluster[member].tail());
     assert_quiet(&cluster[member]);
 }
 

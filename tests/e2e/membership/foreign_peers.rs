@@ -115,6 +115,22 @@ fn a_peer_of_another_cluster_is_refused() {
     assert_quiet(&cluster[0]);
 }
 
+/// Bitnami's entrypoint waits for this field, without a time limit.
+#[test]
+fn a_member_whose_peer_has_founded_another_cluster_logs_etcds_error() {
+    let _permit = concurrency::shared();
+    let mut cluster = of(2).start();
+    cluster.kill_all();
+    cluster[1].wipe();
+    cluster[1].config.initial_cluster.clear();
+    cluster[1].restart();
+    cluster[0].relaunch();
+    until("etcd's error", WAIT_TIMEOUT, || {
+        let log = cluster[0].log();
+        log.contains(r#""error":"cluster ID mismatch""#).then_some(())
+    });
+}
+
 /// A real etcd runs at the URL of the third member. The others don't accept it as a peer, log a warning, and serve. The
 /// same etcd can't join the cluster either.
 #[test]

@@ -1,4 +1,4 @@
-//! The features of `--feature-gates`: those of etcd 3.6 and 3.7.
+//! The features of `--feature-gates`: those of etcd 3.6 and 3.7, and those announced for later releases.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,10 @@ const WITHOUT_EFFECT: [(&str, &str); 3] = [
     ),
     (TXN_SHARED_BUFFER, "transactions have no read buffer to copy or share"),
 ];
+
+/// Gates that etcd has announced, with the reason why they change nothing here. A manifest for a newer etcd must not
+/// stop a member. They are not in [`GATES`], because their stage and default may still change.
+const ANNOUNCED: [(&str, &str); 1] = [("NonBlockingDefrag", "a member always serves while it is defragmented")];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gate {
@@ -74,9 +78,13 @@ impl Gates {
             let on = go::parse_bool(state).ok_or_else(|| {
                 format!("invalid value of {name}={state}, err: strconv.ParseBool: parsing {state:?}: invalid syntax")
             })?;
-            let known = GATES.iter().find(|gate| gate.name == name);
+            let mut names = GATES
+                .iter()
+                .map(|gate| gate.name)
+                .chain(ANNOUNCED.map(|(name, _)| name));
+            let known = names.find(|known| *known == name);
             let known = known.ok_or_else(|| format!("unrecognized feature gate: {name}"))?;
-            explicit.insert(known.name, on);
+            explicit.insert(known, on);
         }
         Ok(Self(explicit))
     }
@@ -85,17 +93,20 @@ impl Gates {
         self.0.extend(later.0);
     }
 
-    /// One warning for each gate that was switched and has no effect.
+    /// One warning for each gate that was switched and has no effect, and for each announced gate that is named.
     pub(super) fn without_effect(&self) -> impl Iterator<Item = Record> {
         let switched = self.all().filter(|(gate, on)| *on != gate.default);
-        switched.filter_map(|(gate, on)| {
+        let idle = switched.filter_map(|(gate, on)| {
             let (name, reason) = WITHOUT_EFFECT.into_iter().find(|(name, _)| *name == gate.name)?;
-            let record = Record::new(Level::Warn, "feature gate has no effect and is ignored");
-            Some(
-                record
-                    .field("feature-gate", format!("{name}={on}"))
-                    .field("reason", reason),
-            )
+            Some((name, on, reason))
+        });
+        let announced = ANNOUNCED
+            .into_iter()
+            .filter_map(|(name, reason)| Some((name, *self.0.get(name)?, reason)));
+        idle.chain(announced).map(|(name, on, reason)| {
+            Record::new(Level::Warn, "feature gate has no effect and is ignored")
+                .field("feature-gate", format!("{name}={on}"))
+                .field("reason", reason)
         })
     }
 
@@ -175,6 +186,17 @@ mod tests {
             refused("LeaseCheckpoint=maybe"),
             "invalid value of LeaseCheckpoint=maybe, err: strconv.ParseBool: parsing \"maybe\": invalid syntax"
         );
+    }
+
+    #[test]
+    fn an_announced_gate_warns_and_a_misspelt_one_is_refused() {
+        for text in ["NonBlockingDefrag=true", "NonBlockingDefrag=false"] {
+            let gates = Gates::parse(text).unwrap();
+            assert_eq!(gates.without_effect().count(), 1, "{text}");
+            assert!(gates.all().eq(Gates::default().all()), "{text}");
+        }
+        let refused = Gates::parse("NonblockingDefrag=true").unwrap_err();
+        assert_eq!(refused, "unrecognized feature gate: NonblockingDefrag");
     }
 
     #[test]

@@ -137,7 +137,10 @@ impl Lane {
         } else if expected {
             info!(peer = %to, reason = %ended, "a peer is not serving now; retrying");
         } else {
-            warn!(peer = %to, reason = %ended, "no connection to a peer; retrying");
+            // etcd's field, because Bitnami's entrypoint waits for it.
+            let is_foreign = matches!(ended, SessionEnd::Refused(refused) if refused.reason() == Reason::OtherCluster);
+            let error = is_foreign.then_some("cluster ID mismatch");
+            warn!(peer = %to, reason = %ended, error, "no connection to a peer; retrying");
         }
     }
 
@@ -159,7 +162,11 @@ impl Lane {
         // A peer counts as active while its control lane is open, as in
         // `Network::connected`.
         let _up = (self.kind == peer::Lane::Control).then(|| {
-            info!(peer = format_args!("{:x}", self.to), "connected to a peer");
+            // etcd's text, because Bitnami's entrypoint waits for it.
+            info!(
+                peer = format_args!("{:x}", self.to),
+                "established TCP streaming connection with remote peer"
+            );
             self.metrics.link_up(self.local.member)
         });
         session.run(queue).await
