@@ -117,12 +117,13 @@ fn slow_request(request: &Finished<'_>, cause: Option<&Cause>) -> pb::SlowReques
         duration_us: took.as_micros() as u64,
     };
     let stages = request.steps.stages().map(stage);
+    let [key, range_end] = slow_log::shown_range(request.subject.key(), request.subject.range_end());
     pb::SlowRequest {
         time_ms: jiff::Timestamp::now().as_millisecond(),
         latency_us: request.took.as_micros() as u64,
         operation: request.operation.name().to_owned(),
-        key: Bytes::copy_from_slice(request.subject.key()),
-        range_end: Bytes::copy_from_slice(request.subject.range_end()),
+        key: Bytes::copy_from_slice(key),
+        range_end: Bytes::copy_from_slice(range_end),
         user: Bytes::copy_from_slice(request.subject.user()),
         address: request.address.map(|address| address.to_string()).unwrap_or_default(),
         member: String::new(),

@@ -142,7 +142,8 @@ fn spans_follow_the_sampling_of_the_caller_and_have_no_secrets() {
     assert_eq!(put["resource"]["service.name"], "kv");
     assert_eq!(put["resource"]["service.instance.id"], "one");
     assert_eq!(put["attributes"]["quorate.key"], "key");
-    assert_eq!(put["attributes"]["rpc.grpc.status_code"], 0);
+    assert_eq!(put["attributes"]["rpc.response.status_code"], "OK");
+    assert_eq!(put["attributes"]["rpc.method"], "etcdserverpb.KV/Put");
     let mut stages = receiver.stages_of(&put);
     stages.retain(|stage| stage != "quorum");
     assert_eq!(stages, ["admission", "queue", "sync", "apply", "send"]);

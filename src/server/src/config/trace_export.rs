@@ -5,6 +5,13 @@ use tonic::transport::Endpoint;
 use super::exit::Exit;
 use super::settings::Settings;
 
+const TLS_VARIABLES: [&str; 4] = [
+    "OTEL_EXPORTER_OTLP_CERTIFICATE",
+    "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE",
+    "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE",
+    "OTEL_EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE",
+];
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct Tracing {
     /// `--distributed-tracing-address`, as a URL.
@@ -37,6 +44,13 @@ impl Tracing {
                  without TLS",
             )
         })?;
+        // With one of these etcd uses TLS, so the spans and a token in the headers must not go out in plaintext.
+        let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        if let Some(name) = TLS_VARIABLES.into_iter().find(is_set) {
+            return Err(invalid(&format!(
+                "{name} asks for TLS, but spans are sent without: unset it, and name a collector on this machine"
+            )));
+        }
         let instance_id = settings.text("distributed-tracing-instance-id");
         Ok(Some(Self {
             collector,

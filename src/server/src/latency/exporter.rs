@@ -28,6 +28,8 @@ const BATCH_REQUESTS: usize = 128;
 const LINGER: Duration = Duration::from_millis(500);
 /// For one batch, with its retries.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pings are sent only while a call waits and nothing arrives, so a healthy collector gets none.
+const PING_INTERVAL: Duration = Duration::from_secs(3);
 
 pub struct Exporter {
     queue: mpsc::Sender<Item>,
@@ -57,6 +59,10 @@ impl Exporter {
             let _in_runtime = runtime.enter();
             // The channel connects when it is first used, so the collector need not be up.
             let collector = Endpoint::from_shared(config.collector.clone())?;
+            // Without pings, a connection to a machine that has vanished would be used until TCP gives up.
+            let collector = collector
+                .http2_keep_alive_interval(PING_INTERVAL)
+                .keep_alive_timeout(EXPORT_TIMEOUT);
             let channel = collector.connect_timeout(EXPORT_TIMEOUT).connect_lazy();
             let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic();
             builder.with_channel(channel).with_timeout(EXPORT_TIMEOUT).build()
@@ -146,7 +152,7 @@ pub fn write_metrics(exporter: Option<&Exporter>, page: &mut Page) {
     };
     page.single(
         "quorate_tracing_exported_spans_total",
-        "Spans that the collector has received.",
+        "Spans in batches that the collector has accepted, fully or in part.",
         Kind::Counter,
         read(|shared| &shared.exported),
     );

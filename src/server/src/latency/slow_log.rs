@@ -1,4 +1,4 @@
-//! The log lines of slow requests. The two warnings have etcd's messages and fields, because operators search for them.
+//! The log lines of slow requests. The two warnings have etcd's messages and main fields, because operators search for them.
 
 use std::fmt;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Thresholds {
                 Some(Kind::Txn) => "read-only txn ",
                 _ => "read-only range ",
             };
-            line!(warn, "apply request took too long", ?took, "expected-duration" = ?self.apply, prefix, request = %keys);
+            line!(warn, "apply request took too long", took = ?at_member, "expected-duration" = ?self.apply, prefix, request = %keys);
         }
         if took > self.unary {
             line!(warn, "request stats", "time spent" = ?took, "expected-duration" = ?self.unary, "request content" = %keys);

@@ -185,14 +185,16 @@ impl Trace {
         let mut attributes = vec![KeyValue::new("quorate.api", self.api.name())];
         match self.operation {
             Operation::V3(method) => attributes.extend([
-                KeyValue::new("rpc.system", "grpc"),
-                KeyValue::new("rpc.service", method.service()),
-                KeyValue::new("rpc.method", method.name()),
+                KeyValue::new("rpc.system.name", "grpc"),
+                KeyValue::new("rpc.method", method.path().trim_start_matches('/')),
             ]),
             Operation::V2(_, method) => attributes.push(KeyValue::new("http.request.method", method)),
         }
         attributes.extend(match self.ending {
-            Ending::Grpc(code, _) => Some(KeyValue::new("rpc.grpc.status_code", i64::from(code.number()))),
+            Ending::Grpc(code, _) => Some(KeyValue::new(
+                "rpc.response.status_code",
+                code_name(code.number().into()),
+            )),
             Ending::Http(status, _) => Some(KeyValue::new("http.response.status_code", i64::from(status.as_u16()))),
             Ending::Abandoned => None,
         });
@@ -216,6 +218,14 @@ impl Trace {
         attributes.extend(self.cause.clone().map(|cause| KeyValue::new("quorate.cause", cause)));
         attributes
     }
+}
+
+/// The name in gRPC's specification, which OpenTelemetry's conventions use.
+fn code_name(number: i64) -> &'static str {
+    const NAMES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS PERMISSION_DENIED \
+                         RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL UNAVAILABLE \
+                         DATA_LOSS UNAUTHENTICATED";
+    NAMES.split(' ').nth(number as usize).unwrap_or("UNKNOWN")
 }
 
 #[cfg(test)]

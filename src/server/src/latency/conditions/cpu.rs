@@ -119,7 +119,7 @@ impl Cpu {
         let waiting = last.waiting - first.waiting;
         let running = last.running - first.running;
         // On many cores the short waits of many threads add up, although each thread gets nearly all that it wants.
-        let period = (*end - *start).max(running / 2);
+        let period = (*end - *start).max(running);
         if period.is_zero() {
             return 0;
         }

@@ -16,7 +16,7 @@ const TYPICAL_AGE_MAX: Duration = Duration::from_secs(15);
 /// A sync that has not ended counts as typical from this time on.
 const HANGING: Duration = Duration::from_secs(1);
 /// How often the thread's wait for a CPU is read while the syncs are fast.
-const WAIT_INTERVAL: Duration = Duration::from_secs(1);
+const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub struct Disk {
