@@ -5,8 +5,8 @@ groups:
     rules:
       - alert: QuorateNoLeader
         expr: >-
-          max by (job, namespace) (etcd_server_has_leader{job=~"quorate.*",job!="quorate-backup"}) == 0
-          or max by (job, namespace) (up{job=~"quorate.*",job!="quorate-backup"}) == 0
+          max by (job, namespace) (etcd_server_has_leader{job=~"quorate.*",job!~"quorate-(backup|controller).*"}) == 0
+          or max by (job, namespace) (up{job=~"quorate.*",job!~"quorate-(backup|controller).*"}) == 0
         for: 1m
         labels: { severity: critical, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -14,9 +14,9 @@ groups:
           runbook_url: "docs/runbook.md#quoratenoleader"
       - alert: QuorateMemberUnreachable
         expr: >-
-          max by (job, namespace, pod, instance) (etcd_network_known_peers{job=~"quorate.*",job!="quorate-backup"} == 1
-          unless etcd_network_active_peers{job=~"quorate.*",job!="quorate-backup"} == 1
-          unless label_replace(max without (Remote) (etcd_network_known_peers{job=~"quorate.*",job!="quorate-backup"}), "Remote", "$1", "Local", "(.*)"))
+          max by (job, namespace, pod, instance) (etcd_network_known_peers{job=~"quorate.*",job!~"quorate-(backup|controller).*"} == 1
+          unless etcd_network_active_peers{job=~"quorate.*",job!~"quorate-(backup|controller).*"} == 1
+          unless label_replace(max without (Remote) (etcd_network_known_peers{job=~"quorate.*",job!~"quorate-(backup|controller).*"}), "Remote", "$1", "Local", "(.*)"))
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -26,10 +26,10 @@ groups:
         # Each member that has started in the window explains two changes: it hands over, and it finds the new leader.
         # The limit lies between two whole numbers, because `increase` extrapolates.
         expr: >-
-          max by (job, namespace) (increase(etcd_server_leader_changes_seen_total{job=~"quorate.*",job!="quorate-backup"}[15m]))
+          max by (job, namespace) (increase(etcd_server_leader_changes_seen_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"}[15m]))
           - 2 * sum by (job, namespace) (
-          process_start_time_seconds{job=~"quorate.*",job!="quorate-backup"} != bool process_start_time_seconds{job=~"quorate.*",job!="quorate-backup"} offset 15m
-          or process_start_time_seconds{job=~"quorate.*",job!="quorate-backup"} > bool 0) > 3.5
+          process_start_time_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"} != bool process_start_time_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"} offset 15m
+          or process_start_time_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > bool 0) > 3.5
         for: 1m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -38,9 +38,9 @@ groups:
       - alert: QuorateRequestsFailing
         # The second condition ignores a few failures on a quiet member.
         expr: >-
-          sum by (job, namespace, pod, instance) (rate(quorate_requests_total{job=~"quorate.*",job!="quorate-backup",outcome="failed"}[3m]))
-          / sum by (job, namespace, pod, instance) (rate(quorate_requests_total{job=~"quorate.*",job!="quorate-backup"}[3m])) > 0.05
-          and sum by (job, namespace, pod, instance) (rate(quorate_requests_total{job=~"quorate.*",job!="quorate-backup",outcome="failed"}[3m])) > 0.1
+          sum by (job, namespace, pod, instance) (rate(quorate_requests_total{job=~"quorate.*",job!~"quorate-(backup|controller).*",outcome="failed"}[3m]))
+          / sum by (job, namespace, pod, instance) (rate(quorate_requests_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"}[3m])) > 0.05
+          and sum by (job, namespace, pod, instance) (rate(quorate_requests_total{job=~"quorate.*",job!~"quorate-(backup|controller).*",outcome="failed"}[3m])) > 0.1
         for: 5m
         labels: { severity: critical, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -49,10 +49,10 @@ groups:
       - alert: QuorateRequestsSlow
         # Logins, compactions and administration are slow by nature. The second condition ignores a few slow requests.
         expr: >-
-          1 - sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_bucket{job=~"quorate.*",job!="quorate-backup",operation=~"get|put|delete|txn|lease",le="0.512"}[3m]))
-          / sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_count{job=~"quorate.*",job!="quorate-backup",operation=~"get|put|delete|txn|lease"}[3m])) > 0.01
-          and sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_count{job=~"quorate.*",job!="quorate-backup",operation=~"get|put|delete|txn|lease"}[3m]))
-          - sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_bucket{job=~"quorate.*",job!="quorate-backup",operation=~"get|put|delete|txn|lease",le="0.512"}[3m])) > 0.1
+          1 - sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_bucket{job=~"quorate.*",job!~"quorate-(backup|controller).*",operation=~"get|put|delete|txn|lease",le="0.512"}[3m]))
+          / sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_count{job=~"quorate.*",job!~"quorate-(backup|controller).*",operation=~"get|put|delete|txn|lease"}[3m])) > 0.01
+          and sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_count{job=~"quorate.*",job!~"quorate-(backup|controller).*",operation=~"get|put|delete|txn|lease"}[3m]))
+          - sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_bucket{job=~"quorate.*",job!~"quorate-(backup|controller).*",operation=~"get|put|delete|txn|lease",le="0.512"}[3m])) > 0.1
         for: 10m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -60,7 +60,7 @@ groups:
           runbook_url: "docs/runbook.md#quoraterequestsslow"
       - alert: QuorateOverloaded
         expr: >-
-          sum by (job, namespace, pod, instance, cause) (rate(quorate_admission_refusals_total{job=~"quorate.*",job!="quorate-backup"}[3m])) > 0
+          sum by (job, namespace, pod, instance, cause) (rate(quorate_admission_refusals_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"}[3m])) > 0
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -68,7 +68,7 @@ groups:
           runbook_url: "docs/runbook.md#quorateoverloaded"
       - alert: QuorateWatchersSlow
         expr: >-
-          etcd_debugging_mvcc_slow_watcher_total{job=~"quorate.*",job!="quorate-backup"} > 0
+          etcd_debugging_mvcc_slow_watcher_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 0
         for: 10m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -76,15 +76,15 @@ groups:
           runbook_url: "docs/runbook.md#quoratewatchersslow"
       - alert: QuorateAlarm
         expr: >-
-          max by (job, namespace, alarm_type) (etcd_debugging_server_alarms{job=~"quorate.*",job!="quorate-backup"}) > 0
+          max by (job, namespace, alarm_type) (etcd_debugging_server_alarms{job=~"quorate.*",job!~"quorate-(backup|controller).*"}) > 0
         labels: { severity: critical, quorate_cluster: "{{ $labels.job }}" }
         annotations:
           summary: "{{ $labels.job }} has the alarm {{ $labels.alarm_type }}. With NOSPACE it refuses writes, with CORRUPT the data of a member differ."
           runbook_url: "docs/runbook.md#quoratealarm"
       - alert: QuorateSpaceLow
         expr: >-
-          etcd_mvcc_db_total_size_in_use_in_bytes{job=~"quorate.*",job!="quorate-backup"}
-          / etcd_server_quota_backend_bytes{job=~"quorate.*",job!="quorate-backup"} > 0.85
+          etcd_mvcc_db_total_size_in_use_in_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"}
+          / etcd_server_quota_backend_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 0.85
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -92,8 +92,8 @@ groups:
           runbook_url: "docs/runbook.md#quoratespacelow"
       - alert: QuorateMemoryQuotaLow
         expr: >-
-          quorate_state_memory_bytes{job=~"quorate.*",job!="quorate-backup"}
-          / quorate_state_memory_quota_bytes{job=~"quorate.*",job!="quorate-backup"} > 0.85
+          quorate_state_memory_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"}
+          / quorate_state_memory_quota_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 0.85
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -101,8 +101,8 @@ groups:
           runbook_url: "docs/runbook.md#quoratememoryquotalow"
       - alert: QuorateVolumeFull
         expr: >-
-          quorate_volume_available_bytes{job=~"quorate.*",job!="quorate-backup"}
-          / quorate_volume_size_bytes{job=~"quorate.*",job!="quorate-backup"} < 0.1
+          quorate_volume_available_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"}
+          / quorate_volume_size_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"} < 0.1
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -111,7 +111,7 @@ groups:
       - alert: QuorateSlowDisk
         expr: >-
           histogram_quantile(0.99,
-          rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"quorate.*",job!="quorate-backup"}[5m])) > 0.5
+          rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"quorate.*",job!~"quorate-(backup|controller).*"}[5m])) > 0.5
         for: 10m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -119,7 +119,7 @@ groups:
           runbook_url: "docs/runbook.md#quorateslowdisk"
       - alert: QuorateCertificateExpires
         expr: >-
-          min by (job, namespace, pod, instance) (quorate_tls_certificate_not_after_seconds{job=~"quorate.*",job!="quorate-backup"})
+          min by (job, namespace, pod, instance) (quorate_tls_certificate_not_after_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"})
           - time() < 604800
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -127,7 +127,7 @@ groups:
           runbook_url: "docs/runbook.md#quoratecertificateexpires"
       - alert: QuorateCertificateRefused
         expr: >-
-          max by (job, namespace, pod, instance) (quorate_tls_files_refused{job=~"quorate.*",job!="quorate-backup"}) == 1
+          max by (job, namespace, pod, instance) (quorate_tls_files_refused{job=~"quorate.*",job!~"quorate-(backup|controller).*"}) == 1
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -136,15 +136,15 @@ groups:
       - alert: QuorateAuditLinesLost
         # The second part is for lines that were lost before the first scrape.
         expr: >-
-          increase(quorate_audit_dropped_lines_total{job=~"quorate.*",job!="quorate-backup"}[10m]) > 0
-          or (quorate_audit_dropped_lines_total{job=~"quorate.*",job!="quorate-backup"} > 0
-          unless quorate_audit_dropped_lines_total{job=~"quorate.*",job!="quorate-backup"} offset 10m)
+          increase(quorate_audit_dropped_lines_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"}[10m]) > 0
+          or (quorate_audit_dropped_lines_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 0
+          unless quorate_audit_dropped_lines_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"} offset 10m)
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} has lost lines of its audit log. Its ordinary log says why."
           runbook_url: "docs/runbook.md#quorateauditlineslost"
       - alert: QuorateTargetsMissing
-        expr: absent(up{job=~"quorate.*",job!="quorate-backup"})
+        expr: absent(up{job=~"quorate.*",job!~"quorate-(backup|controller).*"})
         for: 5m
         labels: { severity: warning }
         annotations:

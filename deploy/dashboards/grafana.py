@@ -8,6 +8,13 @@ Json = dict[str, Any]
 Queries = dict[str, str]
 
 DATASOURCE: Json = {"type": "prometheus", "uid": "${datasource}"}
+# Without `current`, Grafana takes the first Prometheus and not the default one.
+DATASOURCE_VARIABLE: Json = {
+    "name": "datasource",
+    "type": "datasource",
+    "query": "prometheus",
+    "current": {"text": "default", "value": "default"},
+}
 GRID_WIDTH = 24
 
 
@@ -142,6 +149,8 @@ def place(panel: Panel, position: Json) -> Json:
         "title": panel.title,
         "description": panel.description,
         "datasource": DATASOURCE,
+        # Makes $__rate_interval at least two minutes, which holds two samples at Prometheus's default interval.
+        "interval": "30s",
         "gridPos": position,
         "fieldConfig": {"defaults": panel.defaults, "overrides": []},
         "options": panel.options,
@@ -171,6 +180,6 @@ def dashboard(uid: str, title: str, variables: list[Json], rows: dict[str, list[
         "graphTooltip": 1,
         "refresh": "30s",
         "time": {"from": "now-1h", "to": "now"},
-        "templating": {"list": [{"name": "datasource", "type": "datasource", "query": "prometheus"}, *variables]},
+        "templating": {"list": [DATASOURCE_VARIABLE, *variables]},
         "panels": [{"id": number, **panel} for number, panel in enumerate(panels, start=1)],
     }

@@ -19,6 +19,9 @@ REQUESTS = "quorate_requests_total"
 DURATION = "quorate_request_duration_seconds"
 
 
+NO_MEMBER = 'label_replace(vector(0), "instance", "none", "", "")'
+
+
 def series(metric: str, *matchers: str) -> str:
     return f"{metric}{{{','.join([MEMBERS, *matchers])}}}"
 
@@ -88,10 +91,10 @@ def overview() -> list[list[Panel]]:
             stat(
                 "Leader",
                 "A leader that is cut off from the others may appear beside the new one for a moment.",
-                {MEMBER: f"etcd_server_is_leader{{{CLUSTER}}} == 1"},
+                # In this text mode Grafana shows nothing for no series.
+                {MEMBER: f"etcd_server_is_leader{{{CLUSTER}}} == 1 or on () {NO_MEMBER}"},
+                colors=thresholds("red", (1, "text")),
                 text="name",
-                empty="none",
-                empty_color="red",
             ),
             stat(
                 "Alarms",

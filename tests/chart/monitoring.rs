@@ -100,7 +100,7 @@ fn the_dashboard_of_a_release_opens_on_that_release() {
         let variables = copy["templating"]["list"].as_array().unwrap().iter();
         let chosen: Vec<_> = variables
             .filter_map(|variable| Some((variable["name"].as_str()?, variable["current"]["value"].as_str()?)))
-            .filter(|(_, value)| *value != "$__all")
+            .filter(|(_, value)| !["$__all", "default"].contains(value))
             .collect();
         assert_eq!(chosen, expected);
         // Grafana refuses a longer one.

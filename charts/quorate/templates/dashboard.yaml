@@ -18,6 +18,11 @@ data:
   {{- $selected := dict "job" $id "namespace" .Release.Namespace "cluster" (include "quorate.name" .) }}
   {{- range $variable := $dashboard.templating.list }}
   {{- with get $selected $variable.name }}{{ $_ := set $variable "current" (dict "text" . "value" .) }}{{ end }}
+  {{- /* Grafana would replace a value that Prometheus does not know, and show another cluster under this title. */}}
+  {{- if has $variable.name (list "namespace" "cluster") }}
+  {{- $_ := set $variable "type" "constant" }}
+  {{- $_ := set $variable "query" (get $selected $variable.name) }}
+  {{- end }}
   {{- end }}
   quorate-{{ replace "/" "." $id }}.json: {{ $dashboard | toJson | toJson }}
 {{- end }}

@@ -330,9 +330,9 @@ fn stop_all(server: &Prometheus, cluster: &mut Cluster) {
             Expected::counted("Reads per second").is("none", 0),
             Expected::counted("Writes per second").is("none", 0),
             Expected::level("Watchers").is("all", 0).is("behind", 0),
+            Expected::level("Leader").is("none", 0),
             // These would look healthy with a 0. Each has a text for no series.
             Expected::level("Members down"),
-            Expected::level("Leader"),
             Expected::level("Alarms"),
             Expected::level("Failed or refused"),
         ]

@@ -144,10 +144,10 @@ impl Prometheus {
     pub fn moment(&self) -> f64 {
         let scraped_since = |since: f64, at: f64| {
             let found = self.query(&format!("timestamp(up) > {since:.3} and up == 1"), at);
-            match found.len() == self.targets {
-                true => Ok(at),
-                false => Err(format!("only these were scraped: {found:?}")),
+            if found.len() == self.targets {
+                return Ok(at);
             }
+            Err(format!("only these were scraped: {found:?}"))
         };
         let called = now();
         self.wait_for("a moment without a failed scrape", || {

@@ -156,10 +156,10 @@ impl Dashboard {
                 }
             }
         }
-        match differences.is_empty() {
-            true => Ok(()),
-            false => Err(format!("{:?}, {rates:?}\n{}", self.variables, differences.join("\n"))),
+        if differences.is_empty() {
+            return Ok(());
         }
+        Err(format!("{:?}, {rates:?}\n{}", self.variables, differences.join("\n")))
     }
 
     /// # Panics
