@@ -111,7 +111,14 @@ impl ToEtcd {
             "{data_dir} is now a data directory of etcd. The files of Quorate are in {}",
             reverted.kept.display()
         ));
-        let Some(written) = reverted.written else { return Ok(()) };
+        let written = match reverted.way {
+            convert::Way::Resumed => return Ok(()),
+            convert::Way::Original => {
+                output.line("it has etcd's own files again, because the new cluster had given it nothing newer");
+                return Ok(());
+            }
+            convert::Way::Exported(written) => written,
+        };
         output.line(format_args!(
             "member {} of cluster {}, at revision {}",
             written.member, written.cluster, written.revision

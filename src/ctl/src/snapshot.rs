@@ -131,9 +131,12 @@ fn find(file: &Path) -> Result<()> {
         _ => return Ok(()),
     };
     let data_dir = file.ancestors().find(|dir| dir.join("member").is_dir());
-    let data_dir = data_dir.map_or(Path::new("DATA_DIR"), |dir| match dir.as_os_str().is_empty() {
-        true => Path::new("."),
-        false => dir,
+    let data_dir = data_dir.map_or(Path::new("DATA_DIR"), |dir| {
+        if dir.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            dir
+        }
     });
     bail!(
         "{name} is {what}, and not a snapshot. To restore from the files of a stopped member, run `quoratectl import \

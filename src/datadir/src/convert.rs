@@ -9,8 +9,11 @@
 //! member votes in only one of the two clusters, and only one of them can have a quorum.
 //!
 //! * [`EtcdDirectory`] — the way here. The server decides with the other members when it is taken;
-//! * [`plan`] — what the members tell each other; [`to_etcd()`] — the way back.
+//! * [`plan`] — what the members tell each other; [`to_etcd()`] — the way back, from the data or from the [`original`];
+//! * [`layout`] — links and mount points.
 
+mod layout;
+mod original;
 mod plan;
 mod swap;
 mod to_etcd;
@@ -21,6 +24,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_store::Applied;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId};
@@ -28,7 +32,7 @@ use tracing::{info, warn};
 
 pub use self::plan::{ListedMember, LogState, Plan, Survey};
 use self::swap::{Direction, Swap};
-pub use self::to_etcd::{Reverted, Written, to_etcd};
+pub use self::to_etcd::{Reverted, Way, Written, to_etcd};
 use crate::dir::Paths;
 use crate::restore::Source;
 use crate::{DataDir, History, InitialMembers, Record};
@@ -104,7 +108,13 @@ impl EtcdDirectory {
             members: members.iter().map(Member::from).collect(),
             incarnations: Vec::new(),
         };
-        let filled = source.fill(&staged.store(), cluster)?;
+        // The log continues after etcd's. If it began again, an old copy of a member would claim to have the entries of
+        // a cluster that has gone back to etcd.
+        let first = Applied {
+            index: self.survey.state.last_index + 1,
+            term: 0,
+        };
+        let filled = source.fill(&staged.store(), cluster, first)?;
         info!(revision = filled.revision, "converted etcd's data");
         self.content = Content::Converted(staged, members.to_vec());
         Ok(())
@@ -147,6 +157,9 @@ impl EtcdDirectory {
             },
         })?;
         drop(staged);
+        if self.paths.member.is_symlink() {
+            warn!("etcd's member/ was a link, and the new one is not: to keep it on another disk, use --data-dir");
+        }
         if self.paths.wal.starts_with(&self.paths.member) && self.paths.wal.is_symlink() {
             warn!("etcd's log was behind a link, and the new one is not: to keep it on another disk, use --wal-dir");
         }

@@ -34,10 +34,16 @@ pub type Sink<'a> = &'a mut dyn FnMut(Part) -> ControlFlow<()>;
 
 /// Writes the file in pieces. Ends early when the sink wants no more.
 pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
-    write_with(store, |_| (), sink)
+    write_with(store, V2::Included, |_| (), sink)
 }
 
-fn write_with(store: &Store, adjust: impl FnOnce(&mut Tables), sink: Sink<'_>) -> Result<(), Error> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum V2 {
+    Included,
+    LeftOut,
+}
+
+fn write_with(store: &Store, v2: V2, adjust: impl FnOnce(&mut Tables), sink: Sink<'_>) -> Result<(), Error> {
     // Include everything that was acknowledged before the call.
     store.flush()?;
     let image = store.image()?;
@@ -45,14 +51,18 @@ fn write_with(store: &Store, adjust: impl FnOnce(&mut Tables), sink: Sink<'_>) -
     adjust(&mut tables);
     let mut counting = Writer::counting();
     tables.write(&mut counting, |writer| versions(&image, writer, None))?;
-    v2_buckets(&image, &mut counting, None)?;
+    if v2 == V2::Included {
+        v2_buckets(&image, &mut counting, None)?;
+    }
     let size = counting.end();
     if sink(Part::Size(size.bytes())).is_break() {
         return Ok(());
     }
     let mut writing = Writer::writing(size);
     tables.write(&mut writing, |writer| versions(&image, writer, Some(sink)))?;
-    v2_buckets(&image, &mut writing, Some(sink))?;
+    if v2 == V2::Included {
+        v2_buckets(&image, &mut writing, Some(sink))?;
+    }
     writing.end();
     let _ = sink(Part::Piece(writing.take()));
     Ok(())
@@ -98,17 +108,21 @@ pub(crate) fn copy_store(from: &Store, to: &Store, applier: &mut Applier) -> Res
 
 /// Writes the file to a disk, without the hash that follows it in a response. Blocks.
 pub fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()> {
-    write_adjusted_to(store, |_| (), out)
+    write_file(store, V2::Included, |_| (), out)
 }
 
-/// [`write_to`], with changes to all but the keys.
-pub(crate) fn write_adjusted_to(
+/// [`write_to`] for a member of etcd. The v2 data are left out, because etcd would carry them along without updating them.
+pub(crate) fn write_for_etcd(
     store: &Store,
     adjust: impl FnOnce(&mut Tables),
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
+    write_file(store, V2::LeftOut, adjust, out)
+}
+
+fn write_file(store: &Store, v2: V2, adjust: impl FnOnce(&mut Tables), out: &mut impl Write) -> anyhow::Result<()> {
     let mut failed = None;
-    write_with(store, adjust, &mut |part| match part {
+    write_with(store, v2, adjust, &mut |part| match part {
         Part::Size(_) => ControlFlow::Continue(()),
         Part::Piece(piece) => match out.write_all(&piece) {
             Ok(()) => ControlFlow::Continue(()),
@@ -209,6 +223,7 @@ fn hash_tables(hash: u32, image: &Image) -> Result<u32, Error> {
     let tables = Tables {
         applied: (0, 0),
         ancestry: None,
+        is_compaction_finished: false,
         ..tables(image)?
     };
     let mut counting = Writer::counting();
@@ -239,6 +254,7 @@ fn tables(image: &Image) -> Result<Tables, Error> {
         auth: contents.auth,
         applied: image.applied().map_or((0, 0), |applied| (applied.index, applied.term)),
         compacted: Some(image.compacted()).filter(|compacted| *compacted > 0),
+        is_compaction_finished: image.compacted() >= image.revision(),
         storage_version: Some(version::STORAGE_VERSION.to_owned()),
     })
 }

@@ -201,7 +201,9 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
         source.database.forget_v3();
     }
     let founders = founders(settings, &source.mark)?;
-    let restored = create_member(&founders, destination, |file, cluster| source.fill(file, cluster))?;
+    let restored = create_member(&founders, destination, |file, cluster| {
+        source.fill(file, cluster, FIRST_ENTRY)
+    })?;
     Ok(Restored { warnings, ..restored })
 }
 
@@ -339,8 +341,8 @@ impl Source {
         if is_copied { 2 * store } else { store }
     }
 
-    /// Writes the store of a new member to `file`.
-    pub(crate) fn fill(self, file: &Path, cluster: ClusterInit) -> anyhow::Result<Filled> {
+    /// Writes the store of a new member to `file`. Its log continues after `first`, or a little later.
+    pub(crate) fn fill(self, file: &Path, cluster: ClusterInit, first: Applied) -> anyhow::Result<Filled> {
         let Self {
             path,
             mut database,
@@ -356,7 +358,7 @@ impl Source {
         let v2_index = system_tables.v2.as_ref().map(Tree::index);
         let fill = |file: &Path| -> anyhow::Result<(Store, Applier)> {
             let (store, mut applier) = open(file)?;
-            let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
+            let mut restorer = store.begin_restore(first, database.revision, database.compacted)?;
             database
                 .copy(&mut restorer)
                 .with_context(|| format!("copy the data of {}", path.display()))?;
@@ -370,7 +372,7 @@ impl Source {
             Some(etcd) => {
                 let scratch = Scratch::new(&file.with_file_name("before"))?;
                 let (other, mut applier) = fill(&scratch.path().join("store.redb"))?;
-                etcd.apply(&other, &mut applier, FIRST_ENTRY)?;
+                etcd.apply(&other, &mut applier, first)?;
                 let (store, mut applier) = open(file)?;
                 export::copy_store(&other, &store, &mut applier)?;
                 (store, applier)

@@ -39,6 +39,9 @@ pub struct Tables {
     pub applied: (u64, u64),
     /// The last compaction. A member that opens the file finishes it.
     pub compacted: Option<i64>,
+    /// Set it if the compaction may have deleted the newest row. etcd up to 3.4.31 and 3.5.13 would go back to the revision
+    /// of the row before, because it takes only a finished compaction into account.
+    pub is_compaction_finished: bool,
     /// The version of the storage layout, such as `3.7.0`. Without one it is that of 3.5, which all versions open.
     pub storage_version: Option<String>,
     /// The value of [`ANCESTRY`].
@@ -137,6 +140,9 @@ impl Tables {
         if let Some(compacted) = self.compacted {
             let (key, len) = revision(compacted, 0, false);
             meta.push((b"scheduledCompactRev".to_vec(), key[..len].to_vec()));
+            if self.is_compaction_finished {
+                meta.push((b"finishedCompactRev".to_vec(), key[..len].to_vec()));
+            }
         }
         meta.extend(self.ancestry.clone().map(|ancestry| (ANCESTRY.to_vec(), ancestry)));
         meta

@@ -47,6 +47,11 @@ pub fn is_tmpfs(path: &Path) -> bool {
     sys::is_tmpfs(path)
 }
 
+/// Whether a file system is mounted at `path`. A link is none. The fallback misses a bind mount within one file system.
+pub fn is_mount_point(path: &Path) -> bool {
+    sys::is_mount_point(path)
+}
+
 /// A file without a name is freed in pieces of this size. While the kernel frees a piece it holds the journal of ext4,
 /// and all syncs on the file system wait for the journal. With a file of 1 GiB freed at once, that takes more than a
 /// second, with one of 64 MiB up to 0.2 s, and with pieces of 8 MiB still up to 0.13 s.

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -57,6 +57,13 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
 
 pub fn evict_from_cache(_file: &File) -> io::Result<()> {
     unsupported("eviction from the page cache")
+}
+
+pub fn is_mount_point(path: &Path) -> bool {
+    match (path.symlink_metadata(), path.join("..").metadata()) {
+        (Ok(own), Ok(parent)) => own.is_dir() && own.dev() != parent.dev(),
+        _ => false,
+    }
 }
 
 pub fn is_tmpfs(_path: &Path) -> bool {

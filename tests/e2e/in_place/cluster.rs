@@ -98,6 +98,15 @@ fn the_last_member_of_three_goes_on_only_by_force() {
     put(&cluster, 0, "key");
     let before = Seen::at(&cluster[0]);
     cluster.kill_all();
+    cluster[0].config.extra.push("--force-new-cluster".to_owned());
+    launch_as(&mut cluster[0], &binary());
+    assert_eq!(cluster[0].wait_exit(LIMIT).code(), Some(1));
+    assert!(
+        cluster[0].log().contains("remove it. If they are gone for good"),
+        "{}",
+        cluster[0].tail()
+    );
+    cluster[0].config.extra.pop();
     cluster[0].config.extra.push("--convert-without=m1,m2".to_owned());
     launch_as(&mut cluster[0], &binary());
     wait_for_reason(&mut cluster[0], "no majority");
@@ -215,4 +224,65 @@ fn etcd_brings_a_member_up_to_date_that_went_back_early() {
         put(&cluster, 0, "in etcd");
         cluster.wait_equal();
     }
+}
+
+#[test]
+fn a_member_that_was_left_out_catches_up_after_the_way_back() {
+    requires!(Etcd37);
+    let _permit = concurrency::shared();
+    let etcd = Binary::oracle();
+    let mut cluster = three_of(&etcd);
+    // etcd's log must be longer than ours will be.
+    (0..100).for_each(|number| put(&cluster, 0, &number.to_string()));
+    cluster.wait_equal();
+    cluster[2].kill();
+    cluster[0].config.extra.push("--convert-without=m2".to_owned());
+    switch(&mut cluster[0]);
+    switch(&mut cluster[1]);
+    wait_ready(&mut cluster, &[0, 1]);
+    put(&cluster, 0, "in Quorate");
+    cluster[0].config.extra.pop();
+    for member in [0, 1] {
+        cluster[member].terminate();
+    }
+    (0..2).for_each(|member| revert(&cluster[member]));
+    (0..3).for_each(|member| launch_as(&mut cluster[member], &etcd));
+    wait_ready(&mut cluster, &[0, 1, 2]);
+    assert_eq!(Seen::at(&cluster[2]).keys.len(), 101);
+    cluster.wait_equal();
+}
+
+#[test]
+fn members_of_a_cluster_that_has_never_served_get_etcds_own_files_back() {
+    requires!(Etcd37, program("strace"));
+    let _permit = concurrency::shared();
+    let etcd = Binary::oracle();
+    let mut cluster = three_of(&etcd);
+    put(&cluster, 0, "key");
+    cluster.wait_equal();
+    let before = [0, 1, 2].map(|member| Seen::at(&cluster[member]));
+    cluster.kill_all();
+    for member in 0..3 {
+        // No member can win an election without a log, and each is killed when it locks its own.
+        let lock = cluster[member].config.data_dir().join("member/wal/wal.lock");
+        let line = format!(
+            "strace -D -f -o /dev/null -e trace=flock -e inject=flock:signal=KILL -P {}",
+            lock.display()
+        );
+        cluster[member].config.wrapper = line.split(' ').map(Into::into).collect();
+        launch_as(&mut cluster[member], &binary());
+    }
+    let founder = wait::until("the founder's switch", LIMIT, || {
+        (0..3).find(|member| !cluster[*member].is_running())
+    });
+    cluster.kill_all();
+    let (is_done, printed) = to_etcd(&cluster[founder], &[]);
+    assert!(is_done && printed.contains("etcd's own files again"), "{printed}");
+    for member in 0..3 {
+        cluster[member].config.wrapper.clear();
+        launch_as(&mut cluster[member], &etcd);
+    }
+    wait_ready(&mut cluster, &[0, 1, 2]);
+    assert_eq!([0, 1, 2].map(|member| Seen::at(&cluster[member])), before);
+    cluster.wait_equal();
 }

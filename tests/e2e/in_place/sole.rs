@@ -233,3 +233,64 @@ fn a_kill_at_each_step_leaves_the_data_with_one_program() {
         "{interrupted_swaps:?}"
     );
 }
+
+#[test]
+fn a_mount_point_inside_the_member_is_refused() {
+    requires!(Etcd34, Mounts);
+    let dir = TestDir::new();
+    let mut node = start_etcd(&Binary::etcd34(), &dir, &[]);
+    node.terminate();
+    let wal = node.config.data_dir().join("member/wal");
+    let _mounted = crate::mounts::Tmpfs::mount(&wal, 1);
+    launch_as(&mut node, &binary());
+    assert_eq!(node.wait_exit(LIMIT).code(), Some(1));
+    assert!(node.log().contains("member/wal is a mount point"), "{}", node.tail());
+}
+
+#[test]
+fn the_way_back_finds_a_log_inside_the_member_under_any_name() {
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
+    let etcd = Binary::etcd34();
+    for name in ["wal", "other"] {
+        let dir = TestDir::new();
+        std::os::unix::fs::symlink(".", dir.path().join("link")).unwrap();
+        let wal_dir = dir.path().join("link/default.data/member").join(name);
+        let mut node = start_etcd(&etcd, &dir, &[&format!("--wal-dir={}", wal_dir.display())]);
+        switch(&mut node);
+        node.wait_ready();
+        node.etcdctl().ok(&["put", "key", "1"]);
+        let before = Seen::at(&node);
+        node.terminate();
+        revert(&node);
+        launch_as(&mut node, &etcd);
+        node.wait_ready();
+        assert_eq!(Seen::at(&node), before, "{name}");
+    }
+}
+
+#[test]
+fn a_revision_without_a_row_survives_the_way_back() {
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
+    let dir = TestDir::new();
+    let mut node = Node::start(Config::new(binary(), dir.path()));
+    node.etcdctl().ok(&["put", "key", "1"]);
+    let snapshot = dir.path().join("snapshot").display().to_string();
+    node.etcdctl().ok(&["snapshot", "save", &snapshot]);
+    node.terminate();
+    node.wipe();
+    let data_dir = format!("--data-dir={}", node.config.data_dir().display());
+    crate::quoratectl::ok(&[
+        "snapshot",
+        "restore",
+        &snapshot,
+        &data_dir,
+        "--bump-revision=1000",
+        "--mark-compacted",
+    ]);
+    revert(&node);
+    launch_as(&mut node, &Binary::etcd34());
+    node.wait_ready();
+    assert_eq!(Seen::at(&node).revision, 1002);
+}

@@ -17,6 +17,8 @@ pub struct Survey {
     /// The last term that it knew of.
     pub term: u64,
     pub state: LogState,
+    /// A restore has written the directory, and etcd has not served from it since.
+    pub is_restored: bool,
     /// As of the end of its log, by id.
     pub members: Vec<ListedMember>,
 }

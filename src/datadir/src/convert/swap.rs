@@ -9,9 +9,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use quorate_etcdfile::raft_state::SEGMENT;
 use quorate_etcdfile::wal::is_segment;
 
+use super::{layout, original};
 use crate::atomic_file;
 use crate::dir::{Paths, entries, is_log_file};
 use crate::offline::{rename, sync_dir};
@@ -67,11 +67,17 @@ impl Swap {
             // NFS locks no directory. The locks of the files still keep a running member's data safe.
             Ok(()) | Err(TryLockError::Error(_)) => {}
         }
+        let paths = layout::normalized(paths);
+        layout::refuse_mounts(&paths)?;
         Ok(Self {
-            paths: paths.clone(),
             staging: paths.root.join(STAGING),
+            paths,
             _lock: lock,
         })
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.paths.root
     }
 
     /// The new member is made in `member/` below it.
@@ -88,9 +94,6 @@ impl Swap {
 
     /// The staged member is complete and synced. Returns the new path of the old one.
     pub fn commit(&self, direction: Direction) -> Result<PathBuf> {
-        if let Some(owner) = Owner::of(&self.paths.member) {
-            owner.chown(&self.staging)?;
-        }
         let mut suffix = direction.suffix().to_owned();
         for number in 2.. {
             if !self.kept_member(&suffix).exists() && !self.kept_log(&suffix).exists() {
@@ -98,11 +101,27 @@ impl Swap {
             }
             suffix = format!("{}.{number}", direction.suffix());
         }
+        match direction {
+            Direction::ToQuorate => original::record(&self.staging, &suffix)?,
+            Direction::ToEtcd => self.name_staged_log()?,
+        }
+        if let Some(owner) = Owner::of(&self.paths.member) {
+            owner.chown(&self.staging)?;
+        }
         let marker = self.paths.root.join(MARKER);
         let written = atomic_file::replace(&marker, format!("{MARKER_TEXT}{suffix}").as_bytes());
         written.with_context(|| format!("write {}", marker.display()))?;
         self.finish()?;
         Ok(self.kept_member(&suffix))
+    }
+
+    /// etcd would found a new cluster if its log were not at its `--wal-dir`, also where that is inside `member/`.
+    fn name_staged_log(&self) -> Result<()> {
+        let staged = self.staging.join("member");
+        match self.paths.wal.strip_prefix(&self.paths.member) {
+            Ok(inside) if inside != Path::new("wal") => rename(&staged.join("wal"), &staged.join(inside)),
+            _ => Ok(()),
+        }
     }
 
     /// Does the steps that are missing. Returns the direction and the new path of the old member, if a swap was decided.
@@ -145,10 +164,12 @@ impl Swap {
         for name in entries(wal)?.iter().filter(|name| direction.is_old_log_file(name)) {
             rename(&wal.join(name), &kept.join(name))?;
         }
-        let new_segment = staged.join("wal").join(SEGMENT);
-        if let Some(content) = atomic_file::read(&new_segment)? {
-            let path = wal.join(SEGMENT);
-            atomic_file::replace(&path, &content).with_context(|| format!("write {}", path.display()))?;
+        let staged_log = staged.join("wal");
+        for name in entries(&staged_log)?.iter().filter(|name| is_segment(name)) {
+            let new_segment = staged_log.join(name);
+            let path = wal.join(name);
+            original::copy(&new_segment, &path)?;
+            sync_dir(wal)?;
             Owner::of(staged).map_or(Ok(()), |owner| owner.chown(&path))?;
             // An etcd without its --wal-dir must not start from a second copy.
             fs::remove_file(&new_segment).with_context(|| format!("remove {}", new_segment.display()))?;
@@ -156,12 +177,15 @@ impl Swap {
         Ok(())
     }
 
-    fn kept_member(&self, suffix: &str) -> PathBuf {
+    pub fn kept_member(&self, suffix: &str) -> PathBuf {
         self.paths.root.join(format!("member{suffix}"))
     }
 
-    fn kept_log(&self, suffix: &str) -> PathBuf {
-        self.paths.wal.join(format!("wal{suffix}"))
+    pub fn kept_log(&self, suffix: &str) -> PathBuf {
+        match self.paths.wal.strip_prefix(&self.paths.member) {
+            Ok(inside) => self.kept_member(suffix).join(inside),
+            Err(_) => self.paths.wal.join(format!("wal{suffix}")),
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use quorate_types::{ClusterId, MemberId};
 use quorate_wal::{RealDisk, Wal};
 
 use super::swap::{Direction, Swap};
-use super::{SPARE_BYTES, check_space, v2_store};
+use super::{SPARE_BYTES, check_space, original, v2_store};
 use crate::dir::Paths;
 use crate::offline::{Location, keeping_owner, open_on_overlay, sync_dir};
 use crate::overlay::Overlay;
@@ -33,8 +33,15 @@ use crate::{Contents, DataDir, Record, atomic_file, export, inspect, open};
 pub struct Reverted {
     /// Where the files of Quorate are now.
     pub kept: PathBuf,
-    /// `None` if this call has only finished an interrupted one.
-    pub written: Option<Written>,
+    pub way: Way,
+}
+
+pub enum Way {
+    /// This call has only finished an interrupted one.
+    Resumed,
+    /// The new cluster had given this member nothing newer than the conversion, so it has etcd's own files again.
+    Original,
+    Exported(Written),
 }
 
 pub struct Written {
@@ -52,7 +59,10 @@ pub fn to_etcd(location: &Location, alone: bool) -> Result<Reverted> {
     let wal_dir = location.wal_dir.as_deref();
     let swap = Swap::lock(&Paths::new(root, wal_dir))?;
     if let Some((Direction::ToEtcd, kept)) = swap.finish()? {
-        return Ok(Reverted { kept, written: None });
+        return Ok(Reverted {
+            kept,
+            way: Way::Resumed,
+        });
     }
     ensure!(
         !Paths::new(root, wal_dir).holds_etcd(),
@@ -67,17 +77,16 @@ pub fn to_etcd(location: &Location, alone: bool) -> Result<Reverted> {
         _ => bail!("the cluster has removed this member, or rejects its data. {ADD_AGAIN}"),
     };
     swap.discard_staged()?;
-    let written = keeping_owner(&paths, || {
+    let way = keeping_owner(&paths, || {
         // The store stays as it is, so that the member can return to Quorate.
         let (store, mut applier) = open_on_overlay(Overlay::open(&paths.store)?, false)?;
         let wal = open_log(&paths, &record, &store)?;
-        let written = stage(&store, &mut applier, &wal, &record, alone, swap.staging());
+        let way = stage(&store, &mut applier, &wal, &record, alone, &swap);
         wal.close()?;
-        written
+        way
     })?;
     let kept = swap.commit(Direction::ToEtcd)?;
-    let written = Some(written);
-    Ok(Reverted { kept, written })
+    Ok(Reverted { kept, way })
 }
 
 const ADD_AGAIN: &str =
@@ -93,15 +102,24 @@ fn open_log(paths: &Paths, record: &Record, store: &Store) -> Result<Wal> {
     Ok(wal)
 }
 
-fn stage(
-    store: &Store,
-    applier: &mut Applier,
-    wal: &Wal,
-    record: &Record,
-    alone: bool,
-    staging: &Path,
-) -> Result<Written> {
+fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone: bool, swap: &Swap) -> Result<Way> {
+    let staging = swap.staging();
     let mut undecided = replay_committed(wal, applier).context("apply the log")?;
+    // The converted data have no position in etcd's log, so they can't be exported before a leader has confirmed them.
+    let has_nothing_newer =
+        applier.applied().is_none_or(|applied| applied.term == 0) && !undecided.iter().any(|entry| entry.has_commands);
+    let can_export_alone = alone && applier.applied().is_some();
+    if has_nothing_newer
+        && !can_export_alone
+        && let Some(suffix) = original::suffix(swap.root())?
+    {
+        ensure!(
+            !alone,
+            "this member has only etcd's own files: leave out --force-new-cluster, and give that flag to etcd"
+        );
+        original::stage(swap, &suffix).context("this member has no data but etcd's own files")?;
+        return Ok(Way::Original);
+    }
     let is_sole = |store: &Store| store.members().iter().all(|member| member.id == record.member.0);
     if alone || is_sole(store) {
         replay(wal, applier).context("apply the log")?;
@@ -115,7 +133,7 @@ fn stage(
          repeat this. Otherwise: {ADD_AGAIN}. If no other member is left, add --force-new-cluster"
     );
     ensure!(
-        !store.standby().is_some_and(|standby| !standby.is_complete),
+        store.standby().is_none_or(|standby| standby.is_complete),
         "this is a standby that has only a part of its source's data: start it and let it load the rest"
     );
     let mut members = store.members();
@@ -133,10 +151,7 @@ fn stage(
         members = vec![own];
     }
     let sizes = store.sizes();
-    check_space(
-        staging.parent().unwrap_or(staging),
-        sizes.in_use_bytes * 3 / 2 + SPARE_BYTES,
-    )?;
+    check_space(swap.root(), sizes.in_use_bytes * 3 / 2 + SPARE_BYTES)?;
     // A store that was restored has the term 0, which etcd takes for a missing one.
     let term = applied.term.max(1);
     let state = RaftState {
@@ -171,19 +186,19 @@ fn stage(
         atomic_file::replace(&path, &content).with_context(|| format!("write {}", path.display()))?;
     }
     [&member, staging].into_iter().try_for_each(sync_dir)?;
-    Ok(Written {
+    Ok(Way::Exported(Written {
         cluster: record.cluster,
         member: record.member,
         members: members.len(),
         revision: store.revision().0,
         has_v2_data: v2.has_client_data,
-    })
+    }))
 }
 
 fn write_database(store: &Store, adjust: impl FnOnce(&mut Tables), path: &Path) -> Result<()> {
     let file: fs::File = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let mut out = BufWriter::new(&file);
-    export::write_adjusted_to(store, adjust, &mut out)?;
+    export::write_for_etcd(store, adjust, &mut out)?;
     out.flush()?;
     Ok(file.sync_all()?)
 }

@@ -178,6 +178,8 @@ impl EtcdMember {
             cluster: owner.cluster,
             member: owner.member,
             term: self.log.term,
+            // A founder of etcd that has never had a leader has such a log too, but no keys.
+            is_restored: members::is_fresh_from_restore(&self.log) && database.revision > 1,
             state: LogState {
                 last_term: term,
                 last_index: index.max(self.applied),

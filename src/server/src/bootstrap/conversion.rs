@@ -82,6 +82,9 @@ pub fn run(config: &Config, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> 
         name: config.name.clone(),
         without: config.convert_without.clone(),
     };
+    if config.force_new_cluster {
+        verdict::check_force(&own).context(UNCHANGED)?;
+    }
     publish(Status::Waiting(own.clone()));
     let starting = StartupStatus::starting(cluster, MemberId(own.survey.member));
     let mut members = known_members(&own.survey, config);

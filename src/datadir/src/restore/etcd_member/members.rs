@@ -39,7 +39,7 @@ pub fn at_end_of(log: &Log, database: &Database, keys: &V2Store, minor: u32) -> 
 }
 
 /// A restore writes a log that only adds the members. The first leader appends a request.
-fn is_fresh_from_restore(log: &Log) -> bool {
+pub fn is_fresh_from_restore(log: &Log) -> bool {
     let Ok(mut entries) = log.entries(0) else { return false };
     log.last().0 > 0 && entries.all(|entry| entry.is_ok_and(|entry| entry.kind != REQUEST))
 }

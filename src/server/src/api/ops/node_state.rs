@@ -359,6 +359,7 @@ mod tests {
             cluster: ClusterId(0xc1),
             initial_members: vec![member(2), member(1)],
             founded_with: BTreeMap::new(),
+            conversion: None,
             store,
         });
         let membership = state.membership().unwrap();

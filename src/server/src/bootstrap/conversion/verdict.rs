@@ -71,15 +71,20 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
     let without: Vec<&String> = waiting(own, contacts).flat_map(|member| &member.without).collect();
     for member in members.iter().filter(|member| member.id != own.survey.member) {
         let name = name_of(member.id);
-        let is_gone = without
-            .iter()
-            .any(|gone| **gone == member.name || **gone == MemberId(member.id).to_string());
+        let is_gone = without.iter().any(|gone| names(gone, member));
         match contacts.get(&member.id) {
             Some(Contact::Quorate(Status::Waiting(other)))
                 if (other.survey.cluster, other.survey.member) == (own.survey.cluster, member.id) =>
             {
                 if other.survey.state.contradicts(&own.survey.state) {
                     reasons.push(format!("{name} has other data at the same log entry: restore one snapshot on all members"));
+                }
+                if other.survey.is_restored != own.survey.is_restored {
+                    let (restored, other) = if own.survey.is_restored { (&own.name, &name) } else { (&name, &own.name) };
+                    reasons.push(format!(
+                        "{restored} is fresh from a restore, and {other} is not: restore one snapshot on all members. If etcd \
+                         has served since that restore, run etcd on all members until {restored} has caught up"
+                    ));
                 }
                 present.insert(member.id, other);
             }
@@ -103,7 +108,7 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
     if 2 * candidates.len() <= voters().count() {
         return Verdict::Wait(vec![
             "the members that are left are no majority, so they may lack acknowledged writes: to accept that, stop all but \
-             the one with the most advanced log, and start it with --force-new-cluster"
+             the one with the most advanced log, and start it with --force-new-cluster, and with all others in --convert-without"
                 .to_owned(),
         ]);
     }
@@ -116,6 +121,32 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
         }
         _ => Verdict::Found(plan(own, own.survey.members.clone(), &present)),
     }
+}
+
+fn names(name_or_id: &str, member: &ListedMember) -> bool {
+    name_or_id == member.name || name_or_id == MemberId(member.id).to_string()
+}
+
+/// `--force-new-cluster` may be left over from a recovery of etcd, and would take effect when all peers restart at once.
+/// So it counts only together with a flag that etcd does not have.
+pub fn check_force(own: &Waiting) -> anyhow::Result<()> {
+    let others = own
+        .survey
+        .members
+        .iter()
+        .filter(|member| member.id != own.survey.member);
+    let is_named = |member: &ListedMember| own.without.iter().any(|gone| names(gone, member));
+    let name = |member: &ListedMember| match member.name.as_str() {
+        "" => MemberId(member.id).to_string(),
+        name => name.to_owned(),
+    };
+    anyhow::ensure!(
+        others.clone().all(is_named),
+        "--force-new-cluster would leave the other members behind: remove it. If they are gone for good, add \
+         --convert-without={}",
+        Vec::from_iter(others.map(name)).join(",")
+    );
+    Ok(())
 }
 
 const NO_MEMBER: &str =
@@ -166,7 +197,7 @@ fn join(own: &Waiting, switched: &[(u64, &Switched)], name_of: impl Fn(u64) -> S
             let reason = |(peer, _): &(u64, &Switched)| {
                 format!(
                     "{} has switched without this member's present log, and has no quorum. Start the other members that \
-                     have switched. If etcd has run here since, stop that member and put its member.etcd back",
+                     have switched. If etcd has run here since, stop that member and run `quoratectl to-etcd` there",
                     name_of(*peer)
                 )
             };

@@ -15,6 +15,7 @@ fn member(id: u64, term: u64, index: u64) -> Waiting {
             cluster: 9,
             member: id,
             term,
+            is_restored: false,
             state: LogState {
                 last_term: term,
                 last_index: index,
@@ -97,7 +98,7 @@ fn a_member_on_which_etcd_has_written_since_does_not_vote() {
     assert_waits(
         &member(1, 3, 11),
         [down(2), switched(3, &plan, &[])],
-        "put its member.etcd back",
+        "run `quoratectl to-etcd` there",
     );
 }
 
@@ -115,6 +116,18 @@ fn a_restore_joins_no_cluster_with_other_data() {
     assert_waits(&three, [waits(&one), waits(&other)], "restore one snapshot");
     other.survey.cluster += 1;
     assert_waits(&three, [waits(&one), waits(&other)], "other data");
+}
+
+#[test]
+fn a_restore_that_missed_a_member_is_not_discarded() {
+    let [mut one, mut two, three] = [member(1, 1, 3), member(2, 1, 3), member(3, 2, 90)];
+    one.survey.is_restored = true;
+    two.survey.is_restored = true;
+    assert_waits(
+        &three,
+        [waits(&one), waits(&two)],
+        "m1 is fresh from a restore, and m3 is not",
+    );
 }
 
 #[test]
