@@ -50,8 +50,9 @@ fn wait_for_reason(node: &mut Node, reason: &str) {
     wait::until(&format!("the reason {reason:?}"), LIMIT, || {
         node.assert_alive();
         let report: Value = serde_json::from_slice(&http::get(node.address(), "/quorate/member").ok()?.body).ok()?;
-        if report.to_string() != last {
-            last = report.to_string();
+        let text = report.to_string();
+        if text != last {
+            last = text;
             println!("{last}");
         }
         (report["state"] == "waits" && report["reasons"].to_string().contains(reason)).then_some(())

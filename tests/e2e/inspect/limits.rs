@@ -242,7 +242,7 @@ fn beyond_the_limit_a_watch_needs_the_key_of_a_lock() {
             json!({ "key": base64(key(lock)), "lease": lease.to_string() }),
         );
     }
-    gateway.put(&key("unleased"), "");
+    gateway.put(key("unleased"), "");
     let watches = ["spare", "counted", "missing", "unleased", "a", "b", "a"].map(watch);
     assert_eq!(
         watches.each_ref().map(Result::is_ok),

@@ -104,9 +104,10 @@ fn check_firing(server: &Prometheus, name: &str, jobs: &[&str]) -> Result<(), St
         assert_ne!(alert["labels"]["pod"], "kv-1-0", "that is another cluster");
         found.insert(alert["labels"]["job"].as_str().unwrap_or_default());
     }
-    match found == BTreeSet::from_iter(jobs.iter().copied()) {
-        true => Ok(()),
-        false => Err(describe(&active)),
+    if found == BTreeSet::from_iter(jobs.iter().copied()) {
+        Ok(())
+    } else {
+        Err(describe(&active))
     }
 }
 
@@ -129,9 +130,10 @@ pub fn wait_for_silence(server: &Prometheus, justified: &[&str]) {
     server.wait_for("silence", || {
         let mut active = active(server);
         active.retain(|alert| justified.iter().all(|name| alert["labels"]["alertname"] != *name));
-        match active.is_empty() {
-            true => Ok(()),
-            false => Err(describe(&active)),
+        if active.is_empty() {
+            Ok(())
+        } else {
+            Err(describe(&active))
         }
     });
 }
@@ -181,9 +183,10 @@ fn no_alert_fires_while_idle_under_a_light_load_or_in_a_rolling_restart() {
     let _permit = crate::concurrency::shared();
     let mut cluster = Cluster::of(&binary()).members(3).with_peer_tls().start();
     let server = Prometheus::start(&targets(&addresses(&cluster)), &rules(PATIENT_MINUTE));
-    let justified: &[&str] = match used_share(cluster.dir()) > 0.85 {
-        true => &["QuorateVolumeFull"],
-        false => &[],
+    let justified: &[&str] = if used_share(cluster.dir()) > 0.85 {
+        &["QuorateVolumeFull"]
+    } else {
+        &[]
     };
     server.moment();
     wait_for_silence(&server, justified);

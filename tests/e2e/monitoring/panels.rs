@@ -218,9 +218,12 @@ fn disks_and_links(facts: &Facts, members: &[String]) -> Vec<Expected> {
     let id = |member: usize| facts.statuses[member].header.as_ref().unwrap().member_id;
     let pairs = (0..3).flat_map(|from| [1, 2].map(|step| (from, (from + step) % 3)));
     let links = pairs.map(|(from, to)| format!("{} to {:x}", members[from], id(to)));
-    let replicated = |member| match member == facts.leader {
-        true => 2.0 * load::STORED_BYTES,
-        false => 1.0,
+    let replicated = |member| {
+        if member == facts.leader {
+            2.0 * load::STORED_BYTES
+        } else {
+            1.0
+        }
     };
     vec![
         // Only the members can time their disks. The test of the alert slows one down.
