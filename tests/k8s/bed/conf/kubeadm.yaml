@@ -1,4 +1,8 @@
 apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+patches: {directory: "@PATCHES@"}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: "@VERSION@"
 # There is no load balancer, so the first node has to stay.
