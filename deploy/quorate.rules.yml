@@ -108,10 +108,18 @@ groups:
         annotations:
           summary: "The volume of {{ or $labels.pod $labels.instance }} has {{ $value | humanizePercentage }} of its space left."
           runbook_url: "docs/runbook.md#quoratevolumefull"
+      - alert: QuorateDiskHangs
+        expr: quorate_log_sync_pending_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 10
+        for: 1m
+        labels: { severity: critical, quorate_cluster: "{{ $labels.job }}" }
+        annotations:
+          summary: "A sync of {{ or $labels.pod $labels.instance }} does not end, so this member stores no write."
+          runbook_url: "docs/runbook.md#quoratediskhangs"
       - alert: QuorateSlowDisk
+        # The limit is the end of a bucket, because a quantile inside one is a guess.
         expr: >-
           histogram_quantile(0.99,
-          rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"quorate.*",job!~"quorate-(backup|controller).*"}[5m])) > 0.5
+          rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"quorate.*",job!~"quorate-(backup|controller).*"}[5m])) > 0.512
         for: 10m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:

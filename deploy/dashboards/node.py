@@ -72,6 +72,7 @@ def overview() -> list[list[Panel]]:
     alarms = f"count(count by (alarm_type) (etcd_debugging_server_alarms{{{CLUSTER}}}))"
     failed = f"""sum({rate(REQUESTS, 'outcome=~"failed|refused"')})"""
     requests = f"sum({rate(REQUESTS)})"
+    is_hung = f"(quorate_log_sync_pending_seconds{{{CLUSTER}}} > bool 10)"
     return [
         [
             stat(
@@ -82,8 +83,8 @@ def overview() -> list[list[Panel]]:
             ),
             stat(
                 "Members down",
-                "Members of the cluster that Prometheus can't scrape, or that know no leader.",
-                {"members": f"clamp_min({members} - sum({has_leader}), 0)"},
+                "Members of the cluster that Prometheus can't scrape, that know no leader, or whose disk hangs.",
+                {"members": f"clamp_min({members} - sum({has_leader} * (1 - {is_hung} or {has_leader})), 0)"},
                 colors=thresholds("green", (1, "red")),
                 empty="all",
                 empty_color="red",

@@ -49,6 +49,8 @@ export interface MemberStatus {
   watchers?: Int;
   traffic?: Traffic;
   audit_error?: string;
+  sync_us?: Int;
+  round_trips?: unknown[];
 }
 
 /** A maximum that is absent does not apply. */

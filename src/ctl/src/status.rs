@@ -25,6 +25,9 @@ const LAG_WARNING_ENTRIES: u64 = 1000;
 /// Between two columns.
 const GAP: &str = "  ";
 
+/// From here on, a member also fails its health checks.
+const HUNG_SYNC_US: u64 = 10_000_000;
+
 /// Show members, leader, versions, sizes, alarms, certificates and bottlenecks
 ///
 /// The exit code is 1 if something needs attention.
@@ -108,7 +111,8 @@ impl Arguments {
             output.text += &quotas::as_table(&overview.quotas);
         }
         let is_healthy = quorum.is_ok() && alarms.is_empty() && all.iter().all(|report| report.status.is_ok());
-        if !is_healthy || all.iter().any(|report| report.audit_error.is_some()) {
+        let has_hung_disk = overview.members.iter().any(|member| member.sync_us >= HUNG_SYNC_US);
+        if !is_healthy || has_hung_disk || all.iter().any(|report| report.audit_error.is_some()) {
             bail!("the cluster needs attention");
         }
         // A member that is cut off, or of another lineage, tells its status all the same.
@@ -118,7 +122,7 @@ impl Arguments {
             .map(|status| status.leader)
             .collect();
         if leaders.len() > 1 || leaders.contains(&0) {
-            bail!("the cluster needs attention: its members do not all follow one leader; /quorate/member tells why");
+            bail!("the cluster needs attention: its members do not all follow one leader; see their logs");
         }
         Ok(())
     }

@@ -258,3 +258,34 @@ fn a_client_that_gives_up_without_a_quorum_is_explained_and_counted() {
         ) >= 1.0
     );
 }
+
+#[test]
+fn a_disk_that_hangs_is_no_healthy_member() {
+    requires!(Mounts);
+    let _permit = concurrency::shared();
+    let dir = support::TestDir::new();
+    let at = dir.path().join("disk");
+    std::fs::create_dir(&at).unwrap();
+    let disk = crate::mounts::Freezable::mount(&dir.path().join("image"), &at, 400);
+    let place = format!("--data-dir={}", at.join("data").display());
+    let cluster = Cluster::of(&binary()).members(1).flag_of(0, &place).start();
+    let node = &cluster[0];
+    let statuses = || ["/health", "/readyz", "/livez"].map(|path| http::get(node.address(), path).unwrap().status);
+    let endpoints = format!("--endpoints={}", node.config.client_url());
+    let status_succeeds = || quoratectl::call_with_input(&[&endpoints, "status"], "").0;
+    disk.freeze();
+    let rpc = node.rpc();
+    handle().spawn(async move { support::put(&rpc, "key", "1").await });
+    wait::until("the log line", TIMEOUT, || {
+        node.log().contains("a sync of the log hangs").then_some(())
+    });
+    let pending = metric(node, "quorate_log_sync_pending_seconds");
+    wait::until("a failing status", TIMEOUT, || (!status_succeeds()).then_some(()));
+    let while_hung = statuses();
+    disk.thaw();
+    assert_eq!(while_hung, [503, 503, 200]);
+    assert!(pending >= 10.0, "{pending}");
+    wait::until("health", TIMEOUT, || {
+        (statuses() == [200; 3] && status_succeeds()).then_some(())
+    });
+}

@@ -292,9 +292,10 @@ fn members_with_nothing_but_an_id_form_a_cluster() {
     // Bitnami's entrypoint waits for this text.
     cluster.wait_for("etcd's line about a connection", |cluster| {
         let log = cluster[0].log();
-        match log.contains("established TCP streaming connection with remote peer") {
-            true => Ok(()),
-            false => Err(log),
+        if log.contains("established TCP streaming connection with remote peer") {
+            Ok(())
+        } else {
+            Err(log)
         }
     });
 }

@@ -47,11 +47,15 @@ export function OverviewView() {
   const most = (field: "applied_index" | "db_bytes_in_use" | "backup_time_ms" | "keys" | "v2_bytes"): number =>
     Math.max(0, ...up.map((member) => num(member[field])));
   const nameOf = (id: unknown): string => members.find((member) => member.id === id)?.name ?? "an unknown member";
+  // A sync of ten seconds fails the member's health checks. A cut link leaves it without a round trip to a member that is up.
+  const isImpaired = (member: MemberStatus): boolean =>
+    num(member.sync_us) >= 10e6 ||
+    (member.round_trips !== undefined && member.round_trips.length < up.length - 1);
   const health = !leader
     ? ["No leader", "bad"]
     : alarms.length
       ? ["Alarm", "bad"]
-      : up.length < members.length
+      : up.length < members.length || up.some(isImpaired)
         ? ["Degraded", "warn"]
         : ["Healthy", "good"];
   const quota = Math.min(...up.map((member) => num(member.quota_bytes) || Infinity));

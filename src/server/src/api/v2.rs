@@ -100,7 +100,7 @@ impl V2 {
             return Err(bad_request());
         };
         let clean = clean(&path);
-        if clean != path && !below(&path, b"/v2/auth").is_some_and(|rest| auth::spiffe_user(&shown(rest)).is_some()) {
+        if clean != path && below(&path, b"/v2/auth").is_none_or(|rest| auth::spiffe_user(&shown(rest)).is_none()) {
             // Never continue with this path: permissions would be checked for it, and the clean one would be used.
             let redirect = moved(&head.method, StatusCode::MOVED_PERMANENTLY, &clean, &head.uri);
             return Err(redirect.unwrap_or_else(bad_request));

@@ -66,7 +66,21 @@ pub fn find(members: &[MemberStatus]) -> Vec<Bottleneck> {
             add(CauseKind::Link, &link.ends, text);
         }
     }
+    for (position, one) in members.iter().enumerate() {
+        for other in members[position + 1..].iter().filter(|other| is_cut(one, other)) {
+            let text = format!("{} and {} do not reach each other", one.name, other.name);
+            add(CauseKind::Link, &[one, other], text);
+        }
+    }
     found
+}
+
+/// A member without any round trip may be down, of an older release, or just starting.
+fn is_cut(one: &MemberStatus, other: &MemberStatus) -> bool {
+    let misses = |from: &MemberStatus, to: &MemberStatus| {
+        !from.round_trips.is_empty() && from.round_trips.iter().all(|trip| trip.member != to.id)
+    };
+    misses(one, other) && misses(other, one)
 }
 
 fn is_starved(member: &MemberStatus) -> bool {
@@ -129,6 +143,16 @@ mod tests {
     fn found(members: &[MemberStatus]) -> Vec<String> {
         let summary = |found: Bottleneck| format!("{} {}", found.resource, found.members.join(" "));
         find(members).into_iter().map(summary).collect()
+    }
+
+    #[test]
+    fn a_cut_link_is_named() {
+        let mut members = cluster([1, 1, 1]);
+        members[0].round_trips.remove(0);
+        members[1].round_trips.remove(0);
+        assert_eq!(found(&members), ["link kv-1 kv-2"]);
+        members[1].round_trips.clear();
+        assert_eq!(found(&members), [""; 0]);
     }
 
     #[test]

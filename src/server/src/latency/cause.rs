@@ -67,6 +67,8 @@ pub struct Evidence {
     pub sync_total: Duration,
     pub sync_longest: Duration,
     pub commit_longest: Duration,
+    /// In the long applies of this member.
+    pub apply_total: Duration,
     /// The other voters.
     pub peers: Vec<Peer>,
 }
@@ -206,9 +208,12 @@ fn blame_in_consensus(facts: &Facts, evidence: &Evidence) -> Suspect {
         evidence.commit_longest.min(apply),
         Reason::Commit(evidence.commit_longest),
     );
+    // The thread that applies also takes the responses of the peers, so a long apply holds them up.
+    let held_up = evidence.apply_total.saturating_sub(apply).min(remote);
+    let own_apply = (held_up, Reason::Step(Step::Apply, evidence.apply_total));
     let peers = needed_peers(facts, evidence, remote).map(|(explained, reason)| (explained.min(remote), reason));
     // Of equal suspects the last one is taken, and this member's own figures are the most recent.
-    let suspects = peers.chain([own_commit, own_sync]);
+    let suspects = peers.chain([own_apply, own_commit, own_sync]);
     let (step, took) = longest(steps, CONSENSUS);
     let unexplained = (Duration::ZERO, Reason::Step(step, took));
     suspects
@@ -288,7 +293,7 @@ impl fmt::Display for Cause {
                     (Step::Queue, _) => write!(out, "the write waited {took} behind other writes"),
                     (Step::Forwarding, _) => write!(out, "the leader took {took} to send the write back to {own}"),
                     (Step::Sync, _) => write!(out, "the write waited {took} for the log of {own}"),
-                    (Step::Quorum, _) => write!(out, "the other members took {took} to respond"),
+                    (Step::Quorum, _) => write!(out, "{own} took {took} to hear from a quorum"),
                     (Step::Apply, _) if self.facts.is_read => write!(out, "{own} took {took} to apply earlier writes"),
                     (Step::Apply, _) => write!(out, "{own} took {took} to apply this write and earlier ones"),
                     (Step::Read, Some(task)) => write!(out, "{own} took {took} for {task} itself"),

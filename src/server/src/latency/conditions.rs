@@ -17,11 +17,17 @@ use quorate_raft::Node;
 use quorate_runtime::metrics::{Kind, Page};
 use quorate_types::proto::inspectpb as pb;
 use quorate_types::proto::quorate::peer::Delays;
+use tracing::{error, info};
 
 use self::cpu::Cpu;
 use self::disk::Disk;
+use self::episodes::Episodes;
 use super::cause::{Evidence, Peer, Roster};
 
+/// A member whose sync takes this long is unhealthy. `quoratectl status`, the console and an alert have the same limit.
+pub const HUNG_SYNC: Duration = Duration::from_secs(10);
+/// A shorter apply explains no slow request.
+const NOTABLE_APPLY: Duration = Duration::from_millis(25);
 /// What a member tells its peers covers this time.
 const REPORTED: Duration = Duration::from_secs(2);
 /// What `quoratectl status` calls the present.
@@ -37,6 +43,7 @@ const ROSTER_AGE_MAX: Duration = Duration::from_millis(100);
 pub struct Conditions {
     pub disk: Disk,
     cpu: Cpu,
+    applies: Mutex<Episodes>,
     peers: Mutex<BTreeMap<u64, PeerCondition>>,
     node: OnceLock<Weak<Node>>,
     roster: Mutex<Option<(Instant, Arc<Roster>)>>,
@@ -59,12 +66,16 @@ impl PeerCondition {
 }
 
 impl Conditions {
-    /// Starts the thread that watches the CPU. It exits after the result is dropped.
+    /// Starts the thread that watches the CPU and the log. It exits after the result is dropped.
     pub fn start() -> io::Result<Arc<Self>> {
         let conditions = Arc::<Self>::default();
         let weak = Arc::downgrade(&conditions);
         std::thread::Builder::new().name("cpu-monitor".into()).spawn(move || {
-            while let Some(pause) = weak.upgrade().map(|conditions| conditions.cpu.tick()) {
+            let mut was_hung = false;
+            while let Some(conditions) = weak.upgrade() {
+                let pause = conditions.cpu.tick();
+                was_hung = conditions.report_hung_sync(was_hung);
+                drop(conditions);
                 std::thread::sleep(pause);
             }
         })?;
@@ -75,12 +86,33 @@ impl Conditions {
         self.node.get_or_init(|| Arc::downgrade(node));
     }
 
+    pub fn applied(&self, took: Duration) {
+        if took >= NOTABLE_APPLY {
+            self.applies.lock().push(Instant::now(), took);
+        }
+    }
+
     fn node(&self) -> Option<Arc<Node>> {
         self.node.get()?.upgrade()
     }
 
     fn pending_sync(&self) -> Duration {
         self.node().map(|node| node.sync_pending_for()).unwrap_or_default()
+    }
+
+    /// Logs each change, because the log's own warning comes only when the sync has ended. Returns whether one hangs.
+    fn report_hung_sync(&self, was_hung: bool) -> bool {
+        let pending = self.pending_sync();
+        let is_hung = pending >= HUNG_SYNC;
+        match (was_hung, is_hung) {
+            (false, true) => error!(
+                ?pending,
+                "a sync of the log hangs, so this member stores no write: check its disk"
+            ),
+            (true, false) => info!("the log syncs again"),
+            _ => {}
+        }
+        is_hung
     }
 
     /// What this member tells its peers.
@@ -166,6 +198,7 @@ impl Conditions {
             sync_total: syncs.total,
             sync_longest: syncs.longest,
             commit_longest: self.disk.commits(began, ended).longest,
+            apply_total: self.applies.lock().overlap(began, ended).total,
             peers: peers_of_roster,
             roster,
         }
@@ -195,6 +228,12 @@ impl Conditions {
             "Time in which threads of normal priority were runnable and waited for a CPU.",
             Kind::Counter,
             self.cpu.waited().as_secs_f64(),
+        );
+        page.single(
+            "quorate_log_sync_pending_seconds",
+            "How long the log has completed no sync although one is due.",
+            Kind::Gauge,
+            self.pending_sync().as_secs_f64(),
         );
     }
 }

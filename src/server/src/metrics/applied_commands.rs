@@ -4,6 +4,7 @@
 use super::labelled_histogram::Timed;
 use super::requests::Slow;
 use super::v2_keys::KeyCounts;
+use crate::latency::conditions::Conditions;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter};
 use quorate_raft::Observer;
 use quorate_runtime::metrics::{Registry, buckets};
@@ -15,6 +16,7 @@ use std::time::Duration;
 pub struct Applied {
     took: Timed,
     slow: Slow,
+    conditions: Arc<Conditions>,
     keys: Arc<KeyCounts>,
     hash_kv_took: Histogram,
     leases_renewed: IntCounter,
@@ -30,6 +32,7 @@ impl Applied {
     pub fn new(
         registry: &Registry,
         slow: Slow,
+        conditions: Arc<Conditions>,
         keys: Arc<KeyCounts>,
         hash_kv_took: Histogram,
     ) -> prometheus::Result<Self> {
@@ -48,6 +51,7 @@ impl Applied {
         Ok(Self {
             took: Timed::new(took, Op::ALL.len()),
             slow,
+            conditions,
             keys,
             hash_kv_took,
             leases_renewed: counter("etcd_debugging_lease_renewed_total", "Renewals, handled as leader.")?,
@@ -80,6 +84,7 @@ impl Applied {
 
 impl Observer for Applied {
     fn applied_batch(&self, batch: &quorate_raft::batch::Batch, took: Duration) {
+        self.conditions.applied(took);
         self.slow.log_entry(batch, took);
     }
 
@@ -129,7 +134,7 @@ mod tests {
         let slow = Slow::new(&registry, Duration::from_millis(100)).unwrap();
         let keys = Arc::new(KeyCounts::new(&registry).unwrap());
         let hashes = registry.histogram("hashes", "Hashes.", &buckets::HASH_SECONDS).unwrap();
-        let applied = Applied::new(&registry, slow, keys, hashes).unwrap();
+        let applied = Applied::new(&registry, slow, Arc::default(), keys, hashes).unwrap();
         let outcomes = [(); 2].map(|()| outcome(Reply::Txn(Default::default())));
         applied.applied(&[Op::Txn; 2], &outcomes, Duration::from_millis(1));
         let page = registry.scrape();

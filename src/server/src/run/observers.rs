@@ -54,6 +54,7 @@ impl Observers {
         let applied = Arc::new(Applied::new(
             &registry,
             slow,
+            latency.conditions.clone(),
             v2_keys.clone(),
             counts.hash_kv_took.clone(),
         )?);

@@ -7,6 +7,7 @@ use crate::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
 use crate::bootstrap::conversion::{self, Switched};
 use crate::bootstrap::peers::Membership;
 use crate::bootstrap::startup_status::StartupStatus;
+use crate::latency::conditions::HUNG_SYNC;
 use crate::member::Member;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
@@ -14,7 +15,7 @@ use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
-use quorate_types::{ClusterId, Error, MemberId, Status, version};
+use quorate_types::{ClusterId, Code, Error, MemberId, Status, version};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -185,6 +186,10 @@ impl NodeState for State {
     fn probe_linearizable(&self) -> ProbeFuture<'_> {
         Box::pin(async {
             let member = self.member().ok_or(Error::Timeout)?;
+            // A read needs no sync, so it would succeed although no write does.
+            if member.node.sync_pending_for() >= HUNG_SYNC {
+                return Err(Status::new(Code::Unavailable, "a sync of the log hangs"));
+            }
             member.linearize().await?;
             probe(member)
         })
@@ -209,6 +214,13 @@ impl NodeState for State {
     }
 
     fn membership(&self) -> Option<Membership> {
+        // Otherwise members with empty directories would found the cluster again, while this one waits with its data.
+        if let conversion::Status::Waiting(waiting) = &*self.conversion.lock() {
+            return Some(Membership {
+                cluster: ClusterId(waiting.survey.cluster),
+                members: waiting.survey.members.iter().map(pb::Member::from).collect(),
+            });
+        }
         let member_source = self.member_source.get()?;
         let is_applied = member_source.store.cluster_id().is_some();
         let mut members = if is_applied {

@@ -152,3 +152,13 @@ fn a_member_that_knows_nothing_yet_names_the_step() {
         "work: this member took 400 ms to read the keys for 5000 bytes"
     );
 }
+
+#[test]
+fn the_own_apply_is_blamed_for_a_quorum_whose_responses_it_held_up() {
+    let mut evidence = healthy(2);
+    evidence.apply_total = ms(700);
+    assert_eq!(
+        read(&[(Step::Quorum, 720)], &evidence),
+        "work: kv-1 took 700 ms to apply earlier writes"
+    );
+}
