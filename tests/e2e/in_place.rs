@@ -44,12 +44,16 @@ fn revert(node: &Node) {
     assert!(is_done, "{printed}");
 }
 
+fn report(node: &Node) -> Option<Value> {
+    serde_json::from_slice(&http::get(node.address(), "/quorate/member").ok()?.body).ok()
+}
+
 /// Waits until the member reports that it waits for this reason.
 fn wait_for_reason(node: &mut Node, reason: &str) {
     let mut last = String::new();
     wait::until(&format!("the reason {reason:?}"), LIMIT, || {
         node.assert_alive();
-        let report: Value = serde_json::from_slice(&http::get(node.address(), "/quorate/member").ok()?.body).ok()?;
+        let report = report(node)?;
         let text = report.to_string();
         if text != last {
             last = text;

@@ -107,6 +107,10 @@ impl ToEtcd {
     pub fn run(self, output: &mut Output) -> Result<()> {
         let reverted = convert::to_etcd(&self.dirs.location(), self.force_new_cluster)?;
         let data_dir = self.dirs.data_dir.display();
+        let Some(reverted) = reverted else {
+            output.line(format_args!("{data_dir} has etcd's format already"));
+            return Ok(());
+        };
         output.line(format_args!(
             "{data_dir} is now a data directory of etcd. The files of Quorate are in {}",
             reverted.kept.display()

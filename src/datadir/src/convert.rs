@@ -37,8 +37,8 @@ use crate::dir::Paths;
 use crate::restore::Source;
 use crate::{DataDir, History, InitialMembers, Record};
 
-/// Beside the data, a new member needs the reserve of its store and the first segments of its log.
-const SPARE_BYTES: u64 = 16 << 20;
+/// Beside the data, a member accepts writes only with the reserve of its store and two segments of its log, of 64 MiB each.
+const SPARE_BYTES: u64 = 200 << 20;
 
 /// The directory of a stopped etcd member that this process has locked, and has found readable.
 pub struct EtcdDirectory {

@@ -236,12 +236,14 @@ impl DataDir {
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let paths = Paths::new(root, wal_dir);
         paths.check()?;
-        permissions::create_dir(root, DirKind::Configured, paths.holds_data()?, |name| {
-            matches!(
-                name,
-                "lock" | "member" | "fixtures" | removed_member::REMOVED_DIR | removed_member::NEXT_DIR
-            ) || matches!(name, superseded::STAGED | superseded::PREVIOUS)
-        })?;
+        if !permissions::is_shared_with_member(root, &paths.member) {
+            permissions::create_dir(root, DirKind::Configured, paths.holds_data()?, |name| {
+                matches!(
+                    name,
+                    "lock" | "member" | "fixtures" | removed_member::REMOVED_DIR | removed_member::NEXT_DIR
+                ) || matches!(name, superseded::STAGED | superseded::PREVIOUS)
+            })?;
+        }
         permissions::warn_of_parent(root);
         let lock = lock::take(&root.join("lock"), "data directory")?;
         // The process that held the lock may have written the other files, so check them again.
@@ -256,9 +258,11 @@ impl DataDir {
         permissions::create_dir(&paths.member, DirKind::Created, holds_data, |name| {
             name == "wal" || of_member(name)
         })?;
-        permissions::create_dir(&paths.wal, paths.wal_kind(), false, |name| {
-            is_log_file(name) || name == WAL_LOCK
-        })?;
+        if !permissions::is_shared_with_member(&paths.wal, &paths.member) {
+            permissions::create_dir(&paths.wal, paths.wal_kind(), false, |name| {
+                is_log_file(name) || name == WAL_LOCK
+            })?;
+        }
         let wal_lock = lock::take(&paths.wal.join(WAL_LOCK), "wal directory")?;
         for (dir, ours) in [
             (&paths.member, &of_member as &dyn Fn(&str) -> bool),

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 pub struct OwnLineage {
     data_dir: PathBuf,
     store: Store,
+    /// Also true for each member of a conversion from etcd, although only one of them brings the data.
     is_founder: bool,
     /// As in the identity file.
     history: Mutex<History>,
@@ -31,7 +32,7 @@ impl OwnLineage {
         Self {
             data_dir,
             store,
-            is_founder: matches!(record.origin, InitialMembers::Founded(_)),
+            is_founder: matches!(record.origin, InitialMembers::Founded(_)) || record.history.base.is_some(),
             history: Mutex::new(record.history.clone()),
             writing: Mutex::default(),
         }

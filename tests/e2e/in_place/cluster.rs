@@ -8,7 +8,7 @@ use quorate_kit::cluster::LIMIT;
 use quorate_kit::tools::{Etcd37, require};
 use quorate_kit::{Binary, Cluster, requires, wait};
 
-use super::{Seen, files, launch_as, revert, switch, to_etcd, wait_for_reason};
+use super::{Seen, files, launch_as, report, revert, switch, to_etcd, wait_for_reason};
 use crate::support::{self, binary};
 use crate::{concurrency, quoratectl};
 
@@ -66,6 +66,14 @@ fn a_member_changes_nothing_until_all_have_switched() {
     wait_ready(&mut cluster, &[0, 1, 2]);
     assert_eq!([1, 2].map(|member| Seen::at(&cluster[member])), before);
     assert_eq!(Seen::at(&cluster[0]).keys, before[0].keys);
+    // Backups take members of different lineages for different clusters.
+    let lineages = [0, 1, 2].map(|member| report(&cluster[member]).unwrap()["lineage"].take());
+    assert!(
+        lineages
+            .iter()
+            .all(|lineage| lineage.is_string() && *lineage == lineages[0]),
+        "{lineages:?}"
+    );
     cluster.wait_equal();
 }
 
@@ -210,6 +218,8 @@ fn etcd_brings_a_member_up_to_date_that_went_back_early() {
         put(&cluster, 0, "early");
         cluster.wait_equal();
         cluster[0].terminate();
+        let (is_done, printed) = to_etcd(&cluster[0], &["--force-new-cluster"]);
+        assert!(!is_done && printed.contains("responds at"), "{printed}");
         revert(&cluster[0]);
         launch_as(&mut cluster[0], &etcd);
         put(&cluster, 1, "that m0 lacks");
@@ -285,4 +295,24 @@ fn members_of_a_cluster_that_has_never_served_get_etcds_own_files_back() {
     wait_ready(&mut cluster, &[0, 1, 2]);
     assert_eq!([0, 1, 2].map(|member| Seen::at(&cluster[member])), before);
     cluster.wait_equal();
+}
+
+#[test]
+fn members_with_empty_directories_found_no_cluster_beside_one_that_waits() {
+    requires!(Etcd37);
+    let _permit = concurrency::shared();
+    let mut cluster = three_of(&Binary::oracle());
+    put(&cluster, 0, "key");
+    cluster.wait_equal();
+    cluster.kill_all();
+    launch_as(&mut cluster[0], &binary());
+    wait_for_reason(&mut cluster[0], "does not respond");
+    cluster[1].wipe();
+    launch_as(&mut cluster[1], &binary());
+    assert_eq!(cluster[1].wait_exit(LIMIT).code(), Some(1));
+    assert!(
+        cluster[1].log().contains("already been bootstrapped"),
+        "{}",
+        cluster[1].tail()
+    );
 }

@@ -121,7 +121,7 @@ fn round_trip(etcd: &Binary, has_wal_dir: bool) {
         node.kill();
         revert(&node);
         let (is_done, printed) = to_etcd(&node, &[]);
-        assert!(!is_done && printed.contains("etcd's format already"), "{printed}");
+        assert!(is_done && printed.contains("etcd's format already"), "{printed}");
         launch_as(&mut node, etcd);
         node.wait_ready();
         assert_eq!(observe(&node), before, "{round}");
@@ -293,4 +293,19 @@ fn a_revision_without_a_row_survives_the_way_back() {
     launch_as(&mut node, &Binary::etcd34());
     node.wait_ready();
     assert_eq!(Seen::at(&node).revision, 1002);
+}
+
+#[test]
+fn the_way_back_as_root_keeps_a_volume_open_to_the_members_group() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let mut node = Node::start(Config::new(binary(), dir.path()));
+    node.terminate();
+    let data_dir = node.config.data_dir();
+    chown(data_dir.join("member"), Some(65534), Some(65534)).unwrap();
+    fs::set_permissions(&data_dir, fs::Permissions::from_mode(0o770)).unwrap();
+    revert(&node);
+    assert_eq!(data_dir.metadata().unwrap().mode() & 0o777, 0o770);
+    assert_eq!(data_dir.join("member/snap/db").metadata().unwrap().uid(), 65534);
 }

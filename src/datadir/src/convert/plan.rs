@@ -17,8 +17,9 @@ pub struct Survey {
     /// The last term that it knew of.
     pub term: u64,
     pub state: LogState,
-    /// A restore has written the directory, and etcd has not served from it since.
-    pub is_restored: bool,
+    /// A checksum of the users, the leases and the size of the keys, if a restore has written the directory and etcd has
+    /// not served from it since. Snapshots with the same revision may differ in those.
+    pub restored: Option<u32>,
     /// As of the end of its log, by id.
     pub members: Vec<ListedMember>,
 }
@@ -38,9 +39,11 @@ impl LogState {
         (self.last_term, self.last_index)
     }
 
-    /// Whether the databases differ at the same entry. Restores of different snapshots have equal logs.
+    /// Whether the databases can't be of one history, in which the revision never falls. Restores of different snapshots
+    /// have equal logs.
     pub fn contradicts(&self, other: &Self) -> bool {
-        self.applied == other.applied && self.revision != other.revision
+        let falls = |from: &Self, to: &Self| from.applied <= to.applied && from.revision > to.revision;
+        falls(self, other) || falls(other, self)
     }
 }
 

@@ -105,12 +105,14 @@ impl Swap {
             Direction::ToQuorate => original::record(&self.staging, &suffix)?,
             Direction::ToEtcd => self.name_staged_log()?,
         }
+        // Staged too, so that it has the member's owner from the start.
+        let marker = self.staging.join(MARKER);
+        let written = atomic_file::replace(&marker, format!("{MARKER_TEXT}{suffix}").as_bytes());
+        written.with_context(|| format!("write {}", marker.display()))?;
         if let Some(owner) = Owner::of(&self.paths.member) {
             owner.chown(&self.staging)?;
         }
-        let marker = self.paths.root.join(MARKER);
-        let written = atomic_file::replace(&marker, format!("{MARKER_TEXT}{suffix}").as_bytes());
-        written.with_context(|| format!("write {}", marker.display()))?;
+        rename(&marker, &self.paths.root.join(MARKER))?;
         self.finish()?;
         Ok(self.kept_member(&suffix))
     }
@@ -160,6 +162,7 @@ impl Swap {
         let wal = &self.paths.wal;
         let kept = self.kept_log(suffix);
         fs::create_dir_all(&kept).with_context(|| format!("create {}", kept.display()))?;
+        Owner::of(staged).map_or(Ok(()), |owner| owner.chown(&kept))?;
         sync_dir(wal)?;
         for name in entries(wal)?.iter().filter(|name| direction.is_old_log_file(name)) {
             rename(&wal.join(name), &kept.join(name))?;

@@ -9,9 +9,11 @@
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{BufWriter, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_etcdfile::raft::Owner;
@@ -20,7 +22,7 @@ use quorate_etcdfile::schema::Tables;
 use quorate_raft::offline::{last_vote, replay, replay_committed};
 use quorate_store::{Applier, Store};
 use quorate_types::proto::etcdserverpb::Member;
-use quorate_types::{ClusterId, MemberId};
+use quorate_types::{ClusterId, MemberId, Url};
 use quorate_wal::{RealDisk, Wal};
 
 use super::swap::{Direction, Swap};
@@ -29,6 +31,8 @@ use crate::dir::Paths;
 use crate::offline::{Location, keeping_owner, open_on_overlay, sync_dir};
 use crate::overlay::Overlay;
 use crate::{Contents, DataDir, Record, atomic_file, export, inspect, open};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Reverted {
     /// Where the files of Quorate are now.
@@ -53,22 +57,26 @@ pub struct Written {
     pub has_v2_data: bool,
 }
 
-/// `alone`: the member keeps all of its log, and becomes the only one of its cluster.
-pub fn to_etcd(location: &Location, alone: bool) -> Result<Reverted> {
+/// `alone`: the member keeps all of its log, and becomes the only one of its cluster. Returns `None` if the directory
+/// is etcd's already.
+pub fn to_etcd(location: &Location, alone: bool) -> Result<Option<Reverted>> {
     let root = &location.data_dir;
     let wal_dir = location.wal_dir.as_deref();
     let swap = Swap::lock(&Paths::new(root, wal_dir))?;
     if let Some((Direction::ToEtcd, kept)) = swap.finish()? {
-        return Ok(Reverted {
+        return Ok(Some(Reverted {
             kept,
             way: Way::Resumed,
-        });
+        }));
     }
-    ensure!(
-        !Paths::new(root, wal_dir).holds_etcd(),
-        "{} has etcd's format already",
-        root.display()
-    );
+    if Paths::new(root, wal_dir).holds_etcd() {
+        ensure!(
+            !alone,
+            "{} has etcd's format already: give --force-new-cluster to etcd",
+            root.display()
+        );
+        return Ok(None);
+    }
     let paths = location.stopped()?;
     // Held until the end, because a supervisor may start the member at any moment.
     let _locked = keeping_owner(&paths, || Ok(DataDir::open(root, wal_dir)?))?;
@@ -86,7 +94,7 @@ pub fn to_etcd(location: &Location, alone: bool) -> Result<Reverted> {
         way
     })?;
     let kept = swap.commit(Direction::ToEtcd)?;
-    Ok(Reverted { kept, way })
+    Ok(Some(Reverted { kept, way }))
 }
 
 const ADD_AGAIN: &str =
@@ -139,7 +147,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
     let mut members = store.members();
     let own = members.iter().position(|member| member.id == record.member.0);
     let (Some(applied), Some(own)) = (applier.applied(), own) else {
-        bail!("this member has not received its cluster's data yet. {ADD_AGAIN}");
+        bail!("this member was removed, or has not received its cluster's data yet. {ADD_AGAIN}");
     };
     let mut removed = Vec::new();
     if alone {
@@ -147,6 +155,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
             is_learner: false,
             ..members.swap_remove(own)
         };
+        members.iter().try_for_each(refuse_running)?;
         removed.extend(members.iter().map(|member| member.id));
         members = vec![own];
     }
@@ -193,6 +202,20 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         revision: store.revision().0,
         has_v2_data: v2.has_client_data,
     }))
+}
+
+/// Members that still run would go on as a second cluster with the same id.
+fn refuse_running(member: &Member) -> Result<()> {
+    for url in member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok()) {
+        let mut addresses = url.authority().to_socket_addrs().into_iter().flatten();
+        ensure!(
+            !addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()),
+            "member {} responds at {}, so nothing was changed: stop it, or remove --force-new-cluster",
+            member.name,
+            url.raw
+        );
+    }
+    Ok(())
 }
 
 fn write_database(store: &Store, adjust: impl FnOnce(&mut Tables), path: &Path) -> Result<()> {

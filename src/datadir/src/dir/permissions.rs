@@ -85,6 +85,11 @@ pub(super) enum DirKind {
     Created,
 }
 
+/// Whether root works on a directory of its own for a member of another user, who needs the group's permissions.
+pub(super) fn is_shared_with_member(path: &Path, member: &Path) -> bool {
+    crate::owner::Owner::of(member).is_some() && fs::metadata(path).is_ok_and(|found| found.uid() == ROOT)
+}
+
 /// Creates a directory with mode 0700, or restricts an existing one that belongs to a member. It does if `known` is
 /// true or if `ours` accepts every name in it. Other directories, such as `/tmp`, keep their mode, and so do those of
 /// root.

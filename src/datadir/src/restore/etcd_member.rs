@@ -53,6 +53,18 @@ pub struct EtcdMember {
     pub undecided_entries: Option<String>,
 }
 
+/// See [`Survey::restored`].
+fn checksum(database: &Database) -> u32 {
+    let tables = &database.system_tables;
+    let users = tables.auth.iter().flat_map(|(bucket, key, value)| [bucket, key, value]);
+    let of_users = users.fold(0, |sum, bytes| crc32c::crc32c_append(sum, bytes));
+    let leases = tables.leases.iter().map(|lease| lease.id.cast_unsigned());
+    let numbers = leases.chain([database.rows, database.row_bytes]);
+    numbers.fold(of_users, |sum, number| {
+        crc32c::crc32c_append(sum, &number.to_be_bytes())
+    })
+}
+
 impl EtcdMember {
     /// The returned database has the users and roles as of the end of the log.
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(Database, Self)> {
@@ -174,12 +186,13 @@ impl EtcdMember {
             client_urls: member.client_urls.clone().unwrap_or_default(),
             is_learner: member.is_learner,
         };
+        // A founder of etcd that has never had a leader has such a log too, but no keys.
+        let is_restored = members::is_fresh_from_restore(&self.log) && database.revision > 1;
         Ok(Survey {
             cluster: owner.cluster,
             member: owner.member,
             term: self.log.term,
-            // A founder of etcd that has never had a leader has such a log too, but no keys.
-            is_restored: members::is_fresh_from_restore(&self.log) && database.revision > 1,
+            restored: is_restored.then(|| checksum(database)),
             state: LogState {
                 last_term: term,
                 last_index: index.max(self.applied),

@@ -76,21 +76,15 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
             Some(Contact::Quorate(Status::Waiting(other)))
                 if (other.survey.cluster, other.survey.member) == (own.survey.cluster, member.id) =>
             {
-                if other.survey.state.contradicts(&own.survey.state) {
-                    reasons.push(format!("{name} has other data at the same log entry: restore one snapshot on all members"));
-                }
-                if other.survey.is_restored != own.survey.is_restored {
-                    let (restored, other) = if own.survey.is_restored { (&own.name, &name) } else { (&name, &own.name) };
-                    reasons.push(format!(
-                        "{restored} is fresh from a restore, and {other} is not: restore one snapshot on all members. If etcd \
-                         has served since that restore, run etcd on all members until {restored} has caught up"
-                    ));
-                }
+                reasons.extend(difference(own, other));
                 present.insert(member.id, other);
             }
+            // It was added and has never started, so it has no data. It joins when the others serve.
+            Some(Contact::Quorate(Status::Unrelated) | Contact::Unreachable(_)) if member.name.is_empty() => {}
             Some(Contact::Quorate(Status::Starting)) => reasons.push(format!("{name} is starting")),
             Some(Contact::Quorate(_)) => reasons.push(format!(
-                "{name} runs Quorate with other data: give it its directory of this etcd cluster, or of the same restore"
+                "{name} runs Quorate with other data: give it its directory of this etcd cluster, or of the same restore. If \
+                 that is lost, stop it and add --convert-without={name}"
             )),
             Some(Contact::RunsEtcd) => reasons.push(format!("{name} still runs etcd")),
             Some(Contact::Unreachable(_)) | None if is_gone => {}
@@ -115,12 +109,41 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
     let founder = candidates
         .iter()
         .max_by_key(|member| (member.survey.state.position(), member.survey.member));
+    // A restore keeps the ids, so Raft's own guarantees are the evidence that these logs are of one history: a committed
+    // entry is on a majority, and in the most advanced log.
+    for member in present.values() {
+        let lacks = |other: &&&&Waiting| other.survey.state.last_index < member.survey.state.applied;
+        let lacking = candidates.iter().filter(lacks).count();
+        if 2 * lacking > voters().count() || founder.iter().any(lacks) {
+            let name = &member.name;
+            return Verdict::Wait(vec![format!(
+                "{name} has committed entries that the others lack, so they are not of one history: {MISSED_RESTORE}"
+            )]);
+        }
+    }
     match founder.map(|founder| founder.survey.member) {
         Some(founder) if founder != own.survey.member => {
             Verdict::Wait(vec![format!("{} converts the data", name_of(founder))])
         }
         _ => Verdict::Found(plan(own, own.survey.members.clone(), &present)),
     }
+}
+
+/// Why two members can't be of one history, although their ids say so.
+fn difference(own: &Waiting, other: &Waiting) -> Option<String> {
+    let (restored, missed) = match (own.survey.restored, other.survey.restored) {
+        (Some(_), None) => (&own.name, &other.name),
+        (None, Some(_)) => (&other.name, &own.name),
+        (ours, theirs) => {
+            let differs = ours != theirs || other.survey.state.contradicts(&own.survey.state);
+            let name = &other.name;
+            return differs.then(|| format!("{name} has data of another history: {MISSED_RESTORE}"));
+        }
+    };
+    Some(format!(
+        "{restored} is fresh from a restore, and {missed} is not: restore one snapshot on all members. If etcd has served \
+         since that restore, run etcd on all members until {restored} has caught up"
+    ))
 }
 
 fn names(name_or_id: &str, member: &ListedMember) -> bool {
@@ -149,6 +172,8 @@ pub fn check_force(own: &Waiting) -> anyhow::Result<()> {
     Ok(())
 }
 
+const MISSED_RESTORE: &str = "restore one snapshot on all members. Or stop the member that has missed a restore, and name it in --convert-without";
+
 const NO_MEMBER: &str =
     "the cluster does not list this member: if it was removed, empty its directory and add it again";
 
@@ -174,11 +199,20 @@ fn plan(own: &Waiting, mut members: Vec<ListedMember>, present: &BTreeMap<u64, &
 fn join(own: &Waiting, switched: &[(u64, &Switched)], name_of: impl Fn(u64) -> String) -> Verdict {
     let id = own.survey.member;
     // A restore with the same flags gives the same ids, and so does an old copy of the directory.
-    if let Some((peer, _)) = switched.iter().find(|(_, peer)| peer.started.contains(&id)) {
+    if let Some((peer, status)) = switched.iter().find(|(_, peer)| peer.started.contains(&id)) {
+        let peer = name_of(*peer);
+        let advice = if own.survey.restored.is_some() {
+            "restore the snapshot on all members".to_owned()
+        } else if own.survey.term > status.plan.term {
+            format!(
+                "this member went back to etcd without it. If etcd has served since, stop {peer} and run `quoratectl \
+                 to-etcd` there. If the others still serve with Quorate, remove this member and add it again"
+            )
+        } else {
+            "this directory is an old copy, so remove this member, empty the directory and add it again".to_owned()
+        };
         return Verdict::Wait(vec![format!(
-            "{} has data in which this member has already served. For a restore, restore the snapshot on all members. \
-             To undo `quoratectl to-etcd`, put member.quorate back. Otherwise remove this member, empty its directory and add it again",
-            name_of(*peer)
+            "{peer} has data in which this member has already served: {advice}"
         )]);
     }
     let state = &own.survey.state;

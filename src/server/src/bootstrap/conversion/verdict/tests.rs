@@ -15,12 +15,12 @@ fn member(id: u64, term: u64, index: u64) -> Waiting {
             cluster: 9,
             member: id,
             term,
-            is_restored: false,
+            restored: None,
             state: LogState {
                 last_term: term,
                 last_index: index,
-                applied: index,
-                revision: index as i64,
+                applied: 3,
+                revision: 3,
             },
             members: (1..=3).map(listed).collect(),
         },
@@ -106,11 +106,12 @@ fn a_member_on_which_etcd_has_written_since_does_not_vote() {
 fn a_restore_joins_no_cluster_with_other_data() {
     let [one, two, three] = [1, 2, 3].map(|id| member(id, 1, 3));
     let plan = founded(&three, [waits(&one), waits(&two)]);
-    assert_waits(
-        &one,
-        [switched(2, &plan, &[1, 2, 3]), down(3)],
-        "restore the snapshot on all",
-    );
+    let served = || [switched(2, &plan, &[1, 2, 3]), down(3)];
+    let mut restored = one.clone();
+    restored.survey.restored = Some(1);
+    assert_waits(&restored, served(), "restore the snapshot on all");
+    assert_waits(&one, served(), "an old copy");
+    assert_waits(&member(1, 2, 9), served(), "stop m2 and run `quoratectl to-etcd`");
     let mut other = two.clone();
     other.survey.state.revision += 1;
     assert_waits(&three, [waits(&one), waits(&other)], "restore one snapshot");
@@ -121,12 +122,44 @@ fn a_restore_joins_no_cluster_with_other_data() {
 #[test]
 fn a_restore_that_missed_a_member_is_not_discarded() {
     let [mut one, mut two, three] = [member(1, 1, 3), member(2, 1, 3), member(3, 2, 90)];
-    one.survey.is_restored = true;
-    two.survey.is_restored = true;
+    one.survey.restored = Some(1);
+    two.survey.restored = Some(2);
+    assert_waits(&one, [waits(&two), down(3)], "m2 has data of another history");
     assert_waits(
         &three,
         [waits(&one), waits(&two)],
         "m1 is fresh from a restore, and m3 is not",
+    );
+}
+
+#[test]
+fn no_member_waits_for_one_that_has_never_started() {
+    let [one, mut two] = [member(1, 2, 9), member(2, 2, 10)];
+    two.survey.members[2].name.clear();
+    assert_eq!(founded(&two, [waits(&one), down(3)]).members.len(), 3);
+}
+
+#[test]
+fn a_log_from_before_a_restore_does_not_win() {
+    let applied = |mut member: Waiting, revision| {
+        member.survey.state.applied = member.survey.state.last_index;
+        member.survey.state.revision = revision;
+        member
+    };
+    let [one, two] = [1, 2].map(|id| applied(member(id, 2, 10), 50));
+    let longer = applied(member(3, 2, 90), 80);
+    assert_waits(
+        &longer,
+        [waits(&one), waits(&two)],
+        "m3 has committed entries that the others lack",
+    );
+    let of_later_term = applied(member(3, 7, 8), 5);
+    assert_waits(&of_later_term, [waits(&one), waits(&two)], "m1 has committed entries");
+    let with_fewer_writes = applied(member(3, 3, 11), 40);
+    assert_waits(&with_fewer_writes, [waits(&one), waits(&two)], "another history");
+    assert_eq!(
+        founded(&longer, [waits(&one), waits(&applied(member(2, 2, 90), 80))]).founder,
+        3
     );
 }
 
