@@ -26,6 +26,7 @@ pub struct Watch {
     backoff: Backoff,
     resumes: bool,
     ended: bool,
+    cancellation: Option<Box<WatchResponse>>,
 }
 
 impl Client {
@@ -39,6 +40,7 @@ impl Client {
             backoff: BACKOFF,
             resumes: true,
             ended: false,
+            cancellation: None,
         };
         let created = async {
             loop {
@@ -77,7 +79,11 @@ impl Watch {
                 continue;
             };
             match stream.responses.message().await {
-                Ok(Some(response)) if response.canceled => return self.end(reason(&response)),
+                Ok(Some(response)) if response.canceled => {
+                    let status = reason(&response);
+                    self.cancellation = Some(Box::new(response));
+                    return self.end(status);
+                }
                 Ok(Some(response)) => {
                     if let Some(whole) = self.take(response) {
                         return Some(Ok(whole));
@@ -100,6 +106,11 @@ impl Watch {
             }
         }
         None
+    }
+
+    /// The response with which the server has canceled the running watch. It has the revision of a compaction.
+    pub fn cancellation(&self) -> Option<&WatchResponse> {
+        self.cancellation.as_deref()
     }
 
     /// Requests the revision up to which the server has sent all events. [`next`](Self::next) returns that, without

@@ -116,6 +116,10 @@ impl Watch {
                 break;
             }
         }
+        // Scripts read `CompactRevision` from it, to know where to go on.
+        if let Some(response) = watch.as_ref().and_then(quorate_client::Watch::cancellation) {
+            session.printer.show(response, session.out)?;
+        }
         Err(Failure::new(INTERRUPTED, "watch is canceled by the server"))
     }
 }
