@@ -424,11 +424,13 @@ impl DataDir {
     /// backup. Installers take the path for the sign of a member that has joined.
     pub fn keep_etcd_out(&self) -> Result<(), Error> {
         let database = self.paths.member.join("snap/db");
-        if database.symlink_metadata().is_ok() {
+        if database.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
             return Ok(());
         }
         let owner = crate::owner::Owner::of(&self.paths.member);
-        permissions::create_dir(&database, DirKind::Created, false, |_| false)?;
+        for dir in [&self.paths.member.join("snap"), &database] {
+            permissions::create_dir(dir, DirKind::Created, true, |_| true)?;
+        }
         // A failure leaves directories of root, which the member never opens.
         let _ = owner.map(|owner| owner.chown(&self.paths.member.join("snap")));
         Ok(())

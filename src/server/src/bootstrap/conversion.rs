@@ -17,13 +17,14 @@ use anyhow::{Context, Result};
 use http::StatusCode;
 use quorate_datadir::History;
 use quorate_datadir::convert::{EtcdDirectory, ListedMember, Plan, Survey};
+use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId, Url};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use self::verdict::{Contact, Verdict};
 use super::Sources;
-use super::peers::{Failure, Peers};
+use super::peers::{Failure, Membership, Peers};
 use super::startup_status::{Stage, StartupStatus};
 use crate::config::Config;
 
@@ -53,6 +54,20 @@ pub struct Waiting {
     pub name: String,
     /// `--convert-without`
     pub without: Vec<String>,
+}
+
+impl Waiting {
+    /// For members without data. Client URLs tell them that a member has served, but etcd's database may not have them yet.
+    pub fn membership(&self) -> Membership {
+        let mut members: Vec<Member> = self.survey.members.iter().map(Member::from).collect();
+        for member in &mut members {
+            if !member.name.is_empty() && member.client_ur_ls.is_empty() {
+                member.client_ur_ls = member.peer_ur_ls.clone();
+            }
+        }
+        let cluster = ClusterId(self.survey.cluster);
+        Membership { cluster, members }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

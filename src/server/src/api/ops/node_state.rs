@@ -216,10 +216,7 @@ impl NodeState for State {
     fn membership(&self) -> Option<Membership> {
         // Otherwise members with empty directories would found the cluster again, while this one waits with its data.
         if let conversion::Status::Waiting(waiting) = &*self.conversion.lock() {
-            return Some(Membership {
-                cluster: ClusterId(waiting.survey.cluster),
-                members: waiting.survey.members.iter().map(pb::Member::from).collect(),
-            });
+            return Some(waiting.membership());
         }
         let member_source = self.member_source.get()?;
         let is_applied = member_source.store.cluster_id().is_some();
