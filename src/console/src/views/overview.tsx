@@ -49,8 +49,7 @@ export function OverviewView() {
   const nameOf = (id: unknown): string => members.find((member) => member.id === id)?.name ?? "an unknown member";
   // A sync of ten seconds fails the member's health checks. A cut link leaves it without a round trip to a member that is up.
   const isImpaired = (member: MemberStatus): boolean =>
-    num(member.sync_us) >= 10e6 ||
-    (member.round_trips !== undefined && member.round_trips.length < up.length - 1);
+    num(member.sync_us) >= 10e6 || (member.round_trips !== undefined && member.round_trips.length < up.length - 1);
   const health = !leader
     ? ["No leader", "bad"]
     : alarms.length
