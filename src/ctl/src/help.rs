@@ -31,7 +31,10 @@ const GROUPS: [(&str, &[&str]); 10] = [
         "Backup and moving",
         &["snapshot", "backup", "import", "standby", "make-mirror"],
     ),
-    ("Data directory of a stopped member", &["repair", "hashkv", "migrate"]),
+    (
+        "Data directory of a stopped member",
+        &["repair", "to-etcd", "hashkv", "migrate"],
+    ),
     ("The v2 API", &["v2"]),
     ("Certificates", &["pki"]),
     ("This program", &["completion", "man", "options", "version", "help"]),
