@@ -244,6 +244,8 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// `--election-timeout`
     pub election_timeout: Duration,
+    /// `--leader-priority`: that of this member, 0 to 1000
+    pub leader_priority: u32,
 
     /// `--feature-gates`
     pub gates: Gates,

@@ -165,6 +165,10 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
         (_, Node::Bool(on)) if flag.name == "console" => {
             return Ok(Some(Value::Text(if *on { "on" } else { "off" }.to_owned())));
         }
+        // A list, or a single number.
+        (_, Node::Int(number)) if flag.name == "leader-priority" => {
+            return Ok(Some(Value::List(vec![number.to_string()])));
+        }
         _ => {}
     }
     let value = match flag.kind {

@@ -176,6 +176,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Clustering, Full, "superseded-lineages", Kind::List, "", Same, "Comma-separated hexadecimal lineages that a forced start has ended; 0 for data without one. The member moves such data to previous/ in its data directory. Needs --expect-cluster-id. Quorate only."),
     flag(Clustering, Full, "suspend-start", Kind::Bool, "false", Same, "Exit at the start, unless --force-new-cluster-member names this member. The controller sets it while it replaces the cluster's data. Quorate only."),
     flag(Clustering, Full, "stop-wait", Kind::Duration, "0s", Same, "How long a member goes on serving after SIGTERM if the others would lose their quorum without it. A second signal ends the wait. Quorate only."),
+    flag(Clustering, Full, "leader-priority", Kind::List, "1", Same, "Priority of this member as the leader, 0 to 1000. A leader hands over to a voter with a higher priority once that has caught up. Any voter may be elected, even with 0. All members can share a list, as in a=2,b=2,c=0; a member whose --name is not in it has 1. Quorate only."),
     flag(Clustering, Full, "strict-reconfig-check", Kind::Bool, "true", Same, "Refuse membership changes that would lose the quorum."),
     flag(Clustering, Idle("pre-vote is always on"), "pre-vote", Kind::Bool, "true", Same, "Ask the other members before an election, so that a member that was cut off does not disturb the cluster."),
     flag(Clustering, Full, "max-learners", Kind::Int, "1", Same, "Maximum number of learners in the cluster."),

@@ -1,6 +1,7 @@
 //! Builds the [`Config`] from the settings: computes defaults, converts units, and replaces zeros that mean a default.
 
 mod cluster;
+mod leader_priority;
 mod limits;
 mod logging;
 
@@ -138,6 +139,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         snapshot_catchup_entries: settings.uint("snapshot-catchup-entries"),
         heartbeat_interval: Duration::from_millis(settings.uint("heartbeat-interval")),
         election_timeout: Duration::from_millis(settings.uint("election-timeout")),
+        leader_priority: leader_priority::leader_priority(settings, notices)?,
         gates: settings.gates("feature-gates"),
         auto_compaction: auto_compaction.clone().unwrap_or_default(),
         corrupt_check_time: duration(settings, "corrupt-check-time"),

@@ -40,6 +40,7 @@ impl Config {
             .field("member-dir", self.data_dir.join("member").display().to_string())
             .field("heartbeat-interval", duration(self.heartbeat_interval))
             .field("election-timeout", duration(self.election_timeout))
+            .field("leader-priority", self.leader_priority)
             .field("snapshot-count", self.snapshot_count)
             .field("snapshot-catchup-entries", self.snapshot_catchup_entries)
             .field("initial-advertise-peer-urls", urls(&self.initial_advertise_peer_urls))

@@ -11,6 +11,7 @@ mod command_line;
 mod documentation;
 mod environment;
 mod file;
+mod leader_priority;
 mod refusals;
 mod renamed;
 mod spellings;

@@ -404,7 +404,7 @@ fn the_table_is_consistent() {
         let hidden = flag.support == Support::Dropped && flag.name != "v2-deprecation";
         assert_eq!(flag.help.is_empty(), hidden, "{}", flag.name);
     }
-    assert_eq!(TABLE.len(), 155);
+    assert_eq!(TABLE.len(), 156);
 }
 
 #[test]

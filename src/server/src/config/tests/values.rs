@@ -73,6 +73,7 @@ fn defaults_are_etcds() {
         snapshot_catchup_entries: 5_000,
         heartbeat_interval: Duration::from_millis(100),
         election_timeout: Duration::from_secs(1),
+        leader_priority: 1,
         watch_progress_notify_interval: Duration::from_secs(600),
         warning_apply_duration: Duration::from_millis(100),
         warning_unary_request_duration: Duration::from_millis(300),
@@ -129,6 +130,7 @@ fn every_supported_flag_takes_effect() {
         ("--convert-without=a, b,", |c| c.convert_without == ["a", "b"]),
         ("--suspend-start", |c| c.is_suspended),
         ("--stop-wait=100s", |c| c.stop_wait == Duration::from_secs(100)),
+        ("--leader-priority=0", |c| c.leader_priority == 0),
         ("--auto-disarm-nospace", |c| c.auto_disarm_nospace),
         ("--corrupt-check-time=4h", |c| {
             c.corrupt_check_time == Some(Duration::from_secs(14_400))
