@@ -98,6 +98,10 @@ importOptions:
   # Make the old cluster reject writes at the cutover, so that none is lost. `etcdctl alarm disarm` there undoes this.
   stopWrites: false
 
+# The priority of each member as the leader, by ordinal: 0 to 1000, as in [2, 2, 0]. A leader hands over to a member with a
+# higher one. Members beyond the list have 1. A change restarts the members one by one.
+leaderPriorities: []
+
 # Additional node flags, such as --quota-backend-bytes=8589934592.
 extraArgs: []
 # Additions to the members' pods.

@@ -1505,6 +1505,9 @@ spec:
                         could drop the others: after a lost quorum, create a QuorateRecovery
                         or run `kubectl quorate recover`'
                       rule: self.all(variable, variable.name != 'ETCD_FORCE_NEW_CLUSTER')
+                    - message: set the members' priorities in server.leaderPriorities,
+                        as in [2, 2, 0]
+                      rule: self.all(variable, variable.name != 'ETCD_LEADER_PRIORITY')
                   labels:
                     additionalProperties:
                       type: string
@@ -2595,6 +2598,20 @@ spec:
                         could drop the others: after a lost quorum, create a QuorateRecovery
                         or run `kubectl quorate recover`'
                       rule: self.all(flag, !flag.startsWith('--force-new-cluster'))
+                    - message: set the members' priorities in server.leaderPriorities,
+                        as in [2, 2, 0]
+                      rule: self.all(flag, !flag.startsWith('--leader-priority'))
+                  leaderPriorities:
+                    description: |-
+                      The priority of each member as the leader, by ordinal: 0 to 1000, as in [2, 2, 0]. A leader hands over to a
+                      member with a higher one. Members beyond the list have 1. A change restarts the members one by one.
+                    items:
+                      format: int32
+                      maximum: 1000
+                      minimum: 0
+                      type: integer
+                    maxItems: 9
+                    type: array
                   quota:
                     description: 'How much data the cluster accepts: a whole number
                       of Mi or Gi. By default, 2Gi.'

@@ -85,6 +85,7 @@ fn an_upgrade_restarts_members_only_for_a_reason() {
     for value in [
         "replicaCount=5",
         "founders=1",
+        "leaderPriorities=[]",
         "alerts.enabled=true",
         "podMonitor.enabled=true",
         "dashboard.enabled=true",
@@ -99,6 +100,22 @@ fn an_upgrade_restarts_members_only_for_a_reason() {
         assert_eq!(template(&[value]).unwrap(), before, "{value}");
     }
     assert_ne!(template(&[r#"image.tag="2""#]).unwrap(), before);
+}
+
+/// No flag is added, so an image of an earlier release starts too.
+#[test]
+fn priorities_add_one_variable_and_may_name_future_members() {
+    let pod = |values: &[&str]| {
+        let all = QUORATE.rendered(values)?;
+        Some(only(&all, "StatefulSet").at("/spec/template/spec").clone())
+    };
+    let Some(mut with) = pod(&["leaderPriorities=[2,1000,0,3]"]) else {
+        return;
+    };
+    let added = with["containers"][0]["env"].as_array_mut().unwrap().pop().unwrap();
+    assert_eq!(added["name"], "ETCD_LEADER_PRIORITY");
+    assert_eq!(added["value"], "kv-0=2,kv-1=1000,kv-2=0,kv-3=3");
+    assert_eq!(Some(with), pod(&[]));
 }
 
 #[test]
@@ -168,6 +185,11 @@ fn wrong_values_are_refused_with_their_names() {
         ),
         (r#"extraArgs=["data"]"#, "extraArgs"),
         (r#"extraArgs=["--force-new-cluster"]"#, "QuorateRecovery"),
+        ("leaderPriorities=[1,-1]", "leaderPriorities"),
+        ("leaderPriorities=[1001]", "leaderPriorities"),
+        ("leaderPriorities=[1,null,0]", "leaderPriorities"),
+        (r#"extraArgs=["--leader-priority=2"]"#, "in leaderPriorities"),
+        (r#"extraEnv=[{"name":"ETCD_LEADER_PRIORITY"}]"#, "in leaderPriorities"),
         (r#"clients.mode="password""#, "clients.rootPassword.secret"),
         (r#"tls.issuerRef.name="mine""#, "tls.source=certManager"),
     ] {

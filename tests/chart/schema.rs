@@ -29,6 +29,7 @@ pub const EVERYTHING: &[&str] = &[
     r#"priorityClassName="high""#,
     r#"imagePullSecrets=[{"name":"login"}]"#,
     r#"extraArgs=["--quota-backend-bytes=8589934592"]"#,
+    "leaderPriorities=[2,2,0]",
     r#"storage.className="fast""#,
     r#"updateStrategy="OnDelete""#,
     r#"bootstrap="restore""#,

@@ -1269,6 +1269,8 @@ spec:
                     x-kubernetes-validations:
                     - message: "with --force-new-cluster on all members, any of them could drop the others: after a lost quorum, create a QuorateRecovery or run `kubectl quorate recover`"
                       rule: self.all(variable, variable.name != 'ETCD_FORCE_NEW_CLUSTER')
+                    - message: set the members' priorities in server.leaderPriorities, as in [2, 2, 0]
+                      rule: self.all(variable, variable.name != 'ETCD_LEADER_PRIORITY')
                   labels:
                     additionalProperties:
                       type: string
@@ -2351,6 +2353,19 @@ spec:
                         !flag.matches('^--(name|data-dir|listen-client-urls|advertise-client-urls|listen-peer-urls|initial-advertise-peer-urls|listen-metrics-urls|metrics-client-cert-auth|initial-cluster-state|initial-cluster|initial-cluster-token|require-tls|cert-file|key-file|trusted-ca-file|client-cert-auth|peer-cert-file|peer-key-file|peer-trusted-ca-file|peer-client-cert-auth|peer-cert-allowed-cn|stop-wait|quota-backend-bytes|auto-compaction-mode|auto-compaction-retention|expect-cluster-id|config-file|require-auth|root-password-file|restored-cluster-id|superseded-lineages)(=|$)'))
                     - message: "with --force-new-cluster on all members, any of them could drop the others: after a lost quorum, create a QuorateRecovery or run `kubectl quorate recover`"
                       rule: self.all(flag, !flag.startsWith('--force-new-cluster'))
+                    - message: set the members' priorities in server.leaderPriorities, as in [2, 2, 0]
+                      rule: self.all(flag, !flag.startsWith('--leader-priority'))
+                  leaderPriorities:
+                    description: |-
+                      The priority of each member as the leader, by ordinal: 0 to 1000, as in [2, 2, 0]. A leader hands over to a
+                      member with a higher one. Members beyond the list have 1. A change restarts the members one by one.
+                    items:
+                      format: int32
+                      maximum: 1000.0
+                      minimum: 0.0
+                      type: integer
+                    maxItems: 9
+                    type: array
                   quota:
                     description: "How much data the cluster accepts: a whole number of Mi or Gi. By default, 2Gi."
                     maxLength: 12

@@ -37,3 +37,12 @@ a new volume, a member that is added later.
 - --root-password-file=/etc/quorate/root/password
 {{- end }}
 {{- end -}}
+
+{{/* The value of --leader-priority, from which each member takes its own entry. The controller reads it too. */}}
+{{- define "quorate.leaderPriorities" -}}
+{{- $entries := list -}}
+{{- range $ordinal, $priority := .Values.leaderPriorities -}}
+{{- $entries = append $entries (printf "%s-%d=%d" (include "quorate.name" $) $ordinal (int $priority)) -}}
+{{- end -}}
+{{- join "," $entries -}}
+{{- end -}}

@@ -83,6 +83,10 @@ spec:
             {{- with include "quorate.rootLogin" (list . "QUORATECTL_DEFAULT_") }}{{ trim . | nindent 12 }}
             - { name: QUORATECTL_DEFAULT_PASSWORD_FILE, value: /etc/quorate/root/password }
             {{- end }}
+            {{- if .Values.leaderPriorities }}
+            # Not a flag, because a member of release 0.3 would not start with that.
+            - { name: ETCD_LEADER_PRIORITY, value: {{ include "quorate.leaderPriorities" . | quote }} }
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -19,6 +19,12 @@ Completes and checks the values. Helm renders the templates in reverse alphabeti
 {{- if $forces }}
 {{- fail "with --force-new-cluster on all members, any of them could drop the others: after a lost quorum, create a QuorateRecovery or run `kubectl quorate recover`. docs/runbook.md also has the steps without the controller" }}
 {{- end }}
+{{- $setsPriority := false }}
+{{- range .Values.extraArgs }}{{ $setsPriority = or $setsPriority (hasPrefix "--leader-priority" .) }}{{ end }}
+{{- range .Values.extraEnv }}{{ $setsPriority = or $setsPriority (eq .name "ETCD_LEADER_PRIORITY") }}{{ end }}
+{{- if $setsPriority }}
+{{- fail "set the members' priorities in leaderPriorities, as in [2, 2, 0], instead of extraArgs or extraEnv" }}
+{{- end }}
 {{- if and .Values.tls.issuerRef (ne .Values.tls.source "certManager") }}
 {{- fail "tls.issuerRef needs tls.source=certManager" }}
 {{- end }}

@@ -37,6 +37,8 @@ pub use self::user::QuorateUser;
 const USE_RECOVERY: &str = "with --force-new-cluster on all members, any of them could drop the others: after a lost \
     quorum, create a QuorateRecovery or run `kubectl quorate recover`";
 
+const USE_LEADER_PRIORITIES: &str = "set the members' priorities in server.leaderPriorities, as in [2, 2, 0]";
+
 /// A size of the schema in Mi. `quantity()` would be shorter, and needs Kubernetes 1.29.
 fn mebibytes(size: &str) -> String {
     format!(

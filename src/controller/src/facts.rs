@@ -131,6 +131,17 @@ pub struct Pod {
     pub is_stuck: bool,
     /// Its container has exited, and does not run again yet.
     pub has_crashed: bool,
+    pub leader_priority: LeaderPriority,
+}
+
+/// `--leader-priority`. A member that has caught up takes leadership from one with a lower priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LeaderPriority(pub u16);
+
+impl Default for LeaderPriority {
+    fn default() -> Self {
+        Self(1)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 //!
 //! * [`names`] — the names of objects, labels and annotations;
 //! * [`statefulset`] — the StatefulSet; [`flags`] — the command line in it; [`affinity`] — where its pods go;
+//! * [`leader_priorities`] — the variable that tells which members should lead;
 //! * [`config_maps`] — the ConfigMaps from which members without data learn their peers;
 //! * [`services`], [`disruption_budget`] — the services and the disruption budget;
 //! * [`monitoring`], [`network_policy`] — optional objects;
@@ -20,6 +21,7 @@ pub mod disruption_budget;
 pub mod flags;
 pub mod job_resources;
 pub mod jobs;
+pub mod leader_priorities;
 pub mod monitoring;
 pub mod names;
 pub mod network_policy;

@@ -102,6 +102,8 @@ pub struct PodOptions {
     #[schemars(length(max = 100))]
     #[x_kube(validation = Rule::new("self.all(variable, variable.name != 'ETCD_FORCE_NEW_CLUSTER')")
         .message(super::USE_RECOVERY))]
+    #[x_kube(validation = Rule::new("self.all(variable, variable.name != 'ETCD_LEADER_PRIORITY')")
+        .message(super::USE_LEADER_PRIORITIES))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<EnvVar>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

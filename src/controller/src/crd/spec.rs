@@ -200,6 +200,11 @@ pub struct Server {
     /// Removes old revisions of keys. By default, only clients do that, as kube-apiserver does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compaction: Option<Compaction>,
+    /// The priority of each member as the leader, by ordinal: 0 to 1000, as in [2, 2, 0]. A leader hands over to a
+    /// member with a higher one. Members beyond the list have 1. A change restarts the members one by one.
+    #[schemars(length(max = 9), inner(range(min = 0, max = 1000)))]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leader_priorities: Vec<i32>,
     /// More flags, such as --heartbeat-interval=200. Those that the controller sets itself are not allowed.
     #[schemars(length(max = 50), inner(length(max = 500), regex(pattern = r"^--[a-z]")))]
     #[x_kube(validation = Rule::new(format!(
@@ -207,6 +212,8 @@ pub struct Server {
     )).message("the controller sets this flag itself"))]
     #[x_kube(validation = Rule::new("self.all(flag, !flag.startsWith('--force-new-cluster'))")
         .message(super::USE_RECOVERY))]
+    #[x_kube(validation = Rule::new("self.all(flag, !flag.startsWith('--leader-priority'))")
+        .message(super::USE_LEADER_PRIORITIES))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra_flags: Vec<String>,
 }

@@ -66,6 +66,14 @@ fn specifications_that_contradict_themselves_are_refused() {
             json!({ "pod": { "env": [{ "name": "ETCD_FORCE_NEW_CLUSTER" }] } }),
             "QuorateRecovery",
         ),
+        (
+            json!({ "server": { "extraFlags": ["--leader-priority=2"] } }),
+            "server.leaderPriorities",
+        ),
+        (
+            json!({ "pod": { "env": [{ "name": "ETCD_LEADER_PRIORITY" }] } }),
+            "server.leaderPriorities",
+        ),
         (json!({ "clients": { "mode": "Password" } }), "rootPassword"),
         (
             json!({ "server": { "compaction": { "mode": "Revision", "retention": "1h" } } }),

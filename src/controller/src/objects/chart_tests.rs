@@ -46,6 +46,10 @@ fn settings() -> Vec<(Value, Value)> {
             json!({ "server": { "extraFlags": flags } }),
         ),
         (
+            json!({ "leaderPriorities": [1000, 2, 0, 3], "extraEnv": env }),
+            json!({ "server": { "leaderPriorities": [1000, 2, 0, 3] }, "pod": { "env": env } }),
+        ),
+        (
             json!({ "networkPolicy": chart_policy }),
             json!({ "networkPolicy": policy }),
         ),

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::{Cluster, affinity, flags, jobs, names, probes};
+use super::{Cluster, affinity, flags, jobs, leader_priorities, names, probes};
 use crate::crd::{Bootstrap, ClientMode, TlsMode};
 
 /// The user and group of the members.
@@ -263,6 +263,7 @@ fn environment(cluster: &Cluster<'_>) -> Vec<EnvVar> {
             "/etc/quorate/root/password".to_owned(),
         ));
     }
+    variables.extend(leader_priorities::variable(cluster));
     variables.extend(cluster.spec.pod.env.iter().cloned());
     variables
 }

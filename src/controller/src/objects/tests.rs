@@ -65,6 +65,19 @@ fn settings_become_flags() {
 }
 
 #[test]
+fn each_pod_has_the_priority_of_its_ordinal() {
+    let set = made(json!({ "server": { "leaderPriorities": [2, 0, 1000] } }));
+    let template = set.spec.unwrap().template;
+    for (name, priority) in [("kv-0", 2), ("kv-1", 0), ("kv-2", 1000), ("kv-10", 1)] {
+        let pod = json!({ "metadata": { "name": name }, "spec": template.spec });
+        let pod = serde_json::from_value(pod).unwrap();
+        assert_eq!(leader_priorities::of_pod(&pod).0, priority, "{name}");
+    }
+    let without = json!(made(json!({ "server": { "leaderPriorities": [] } })));
+    assert!(!without.to_string().contains("PRIORITY"));
+}
+
+#[test]
 fn placement_reaches_the_pods() {
     let set = made(json!({ "placement": {
         "spread": "Node",

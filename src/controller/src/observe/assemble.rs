@@ -20,7 +20,7 @@ use crate::facts::{
 };
 use crate::members::{MemberList, Report};
 use crate::objects::binding::{data_id, hexadecimal as id};
-use crate::objects::{config_maps, names};
+use crate::objects::{config_maps, leader_priorities, names};
 use crate::{ownership, release};
 
 /// How many members may be repaired in an hour by default.
@@ -232,6 +232,7 @@ fn pod(resources: &Resources, pod: &PodObject, is_node_ready: Option<bool>) -> P
         problem: problem(pod),
         is_stuck: is_stuck(pod),
         has_crashed: has_crashed(pod),
+        leader_priority: leader_priorities::of_pod(pod),
     }
 }
 

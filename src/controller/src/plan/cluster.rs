@@ -1,10 +1,12 @@
 //! The members that a quorum has confirmed, together with the reports of their pods.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use quorate_types::{ClusterId, MemberId};
 
-use crate::facts::{Alarm, Member, MemberState, Membership, Ordinal, Phase, Serving, Slot, World};
+use super::Action;
+use crate::facts::{Alarm, LeaderPriority, Member, MemberState, Membership, Ordinal, Phase, Serving, Slot, World};
 
 /// A member may be this many log entries behind the leader and count as caught up. The members are queried at slightly
 /// different times, so under load they never name the same entry.
@@ -194,11 +196,32 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// A voter that may lead: it stays, and has a pod that the user wants.
-    pub fn successor(&self, is_preferred: impl Fn(&Slot) -> bool) -> Option<MemberId> {
+    /// The next step towards `action`, which stops or removes the leader. `None` while no other voter could take over.
+    ///
+    /// Leadership moves first, unless the leader has a higher priority than its successor. It would then take leadership
+    /// back, maybe each time before the next round sees the move. It hands over by itself as it stops or is removed.
+    pub fn hand_over(&self, leader: &Member, is_preferred: impl Fn(&Slot) -> bool, action: Action) -> Option<Action> {
+        let successor = self.successor(is_preferred)?;
+        if self.priority(leader) > self.priority(successor) {
+            return Some(action);
+        }
+        Some(Action::MoveLeader {
+            from: leader.id,
+            to: successor.id,
+        })
+    }
+
+    /// The voter with the highest priority among those that may lead: they stay, and have a pod that the user wants.
+    fn successor(&self, is_preferred: impl Fn(&Slot) -> bool) -> Option<&'a Member> {
         let may_lead = |(member, _, slot): &(&Member, Ordinal, &Slot)| {
             !member.is_learner && Some(member.id) != self.leader && self.is_steady(member) && is_preferred(slot)
         };
-        self.desired().find(may_lead).map(|(member, ..)| member.id)
+        let candidates = self.desired().filter(may_lead).map(|(member, ..)| member);
+        candidates.min_by_key(|member| Reverse(self.priority(member)))
+    }
+
+    fn priority(&self, member: &Member) -> LeaderPriority {
+        let pod = self.slot(member).and_then(|slot| slot.pod.as_ref());
+        pod.map(|pod| pod.leader_priority).unwrap_or_default()
     }
 }

@@ -44,8 +44,7 @@ pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
         return Some(delete);
     }
     let is_current = |slot: &Slot| slot.pod.as_ref().is_some_and(|pod| pod.is_current);
-    let to = cluster.successor(is_current)?;
-    Some(Action::MoveLeader { from: leader, to })
+    cluster.hand_over(member, is_current, delete)
 }
 
 /// Pods that were created from an older template. Those that are being deleted come back with the newest.

@@ -33,12 +33,11 @@ pub(super) fn down(cluster: &Cluster<'_>) -> Option<Action> {
     }
     surplus.sort_by_key(|member| (!member.is_learner, std::cmp::Reverse(member.ordinal)));
     let member = surplus.into_iter().find(|member| cluster.may_remove(member))?;
+    let remove = super::pvc_deletion::mark(cluster, member).unwrap_or(Action::Remove(member.id));
     if cluster.leader != Some(member.id) {
-        return super::pvc_deletion::mark(cluster, member).or(Some(Action::Remove(member.id)));
+        return Some(remove);
     }
-    cluster
-        .successor(|_| true)
-        .map(|to| Action::MoveLeader { from: member.id, to })
+    cluster.hand_over(member, |_| true, remove)
 }
 
 /// Gives a learner its vote once it has caught up.

@@ -12,8 +12,8 @@ use quorate_types::{ClusterId, MemberId};
 
 use super::{Action, decide};
 use crate::facts::{
-    Claim, History, Member, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving, Slot, Uid,
-    World,
+    Claim, History, LeaderPriority, Member, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records,
+    Serving, Slot, Uid, World,
 };
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -59,6 +59,7 @@ fn slot(ordinal: u32, member_state: MemberState) -> Slot {
             problem: None,
             is_stuck: false,
             has_crashed: false,
+            leader_priority: LeaderPriority::default(),
         }),
         claim: Some(Claim {
             uid: uid("claim", ordinal),
@@ -120,6 +121,13 @@ impl World {
 
     fn slot(&mut self, ordinal: u32) -> &mut Slot {
         self.slots.entry(Ordinal(ordinal)).or_default()
+    }
+
+    fn prioritized(mut self, priorities: &[u16]) -> Self {
+        for (ordinal, priority) in (0..).zip(priorities) {
+            self.pod(ordinal).leader_priority = LeaderPriority(*priority);
+        }
+        self
     }
 
     fn pod(&mut self, ordinal: u32) -> &mut Pod {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_controller::facts;
 use quorate_controller::facts::{
-    Alarm, Claim, History, ListedMember, Member, MemberState, Membership, Naming, Node, Ordinal, Phase, Pod, Records,
-    Serving, Slot, Uid, World,
+    Alarm, Claim, History, LeaderPriority, ListedMember, Member, MemberState, Membership, Naming, Node, Ordinal, Phase,
+    Pod, Records, Serving, Slot, Uid, World,
 };
 use quorate_types::{ClusterId, MemberId};
 
@@ -142,6 +142,7 @@ impl Observer {
             problem: None,
             is_stuck: !has_node,
             has_crashed: false,
+            leader_priority: LeaderPriority::default(),
         })
     }
 

@@ -29,6 +29,15 @@ fn followers_restart_first_and_the_leader_last() {
 }
 
 #[test]
+fn leadership_moves_to_the_highest_priority_unless_it_would_return() {
+    let last = |priorities: &[u16]| renewed(old(3), &[1, 2]).prioritized(priorities);
+    let move_leader = Action::MoveLeader { from: id(0), to: id(2) };
+    assert_eq!(decide(&last(&[2, 0, 2])), Some(move_leader));
+    assert_eq!(decide(&last(&[3, 0, 2])), delete_pod(0));
+    assert_eq!(decide(&last(&[3, 0, 2]).reports(2, MemberState::Starting)), None);
+}
+
+#[test]
 fn the_next_pod_waits_until_the_last_has_caught_up() {
     let started = renewed(old(5), &[4]);
     assert_eq!(decide(&started), delete_pod(3));

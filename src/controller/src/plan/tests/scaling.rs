@@ -49,6 +49,14 @@ fn the_highest_ordinals_are_removed_first_and_never_while_they_lead() {
 }
 
 #[test]
+fn a_leader_that_would_take_leadership_back_is_removed_without_a_move() {
+    let scaled = |priorities: &[u16]| healthy(5).prioritized(priorities).scaled(3).led_by(4);
+    let move_leader = Action::MoveLeader { from: id(4), to: id(1) };
+    assert_eq!(decide(&scaled(&[0, 2, 2, 2, 2])), Some(move_leader));
+    assert_eq!(decide(&scaled(&[0, 2, 2, 3, 3])), Some(Action::Remove(id(4))));
+}
+
+#[test]
 fn a_member_whose_pod_has_left_goes_before_one_that_the_quorum_needs() {
     let scaled = healthy(3).scaled(1).pod_deleted(1);
     assert_eq!(decide(&scaled), Some(Action::Remove(id(1))));

@@ -129,6 +129,7 @@ impl Model {
                 problem: None,
                 is_stuck: !slot.runs(),
                 has_crashed: !slot.runs(),
+                leader_priority: facts::LeaderPriority::default(),
             }),
             claim: Some(Claim {
                 uid: uid(slot.claim),
