@@ -21,6 +21,7 @@ mod logins;
 mod member_loss;
 mod nodes;
 mod placement;
+mod priorities;
 mod recovery;
 mod runbook;
 mod scaling;
@@ -77,6 +78,7 @@ const STEPS: &[Step] = &[
     step("refound", "a release is installed again without the volume of its only founder", false, leftover_volumes::refound),
     step("wake", "a QuorateCluster goes 3 → 0 → 1 → 3", false, custom_resource::wake),
     step("spread", "members spread over unevenly loaded nodes without zones", false, nodes::spread),
+    step("priorities", "the member with the highest priority leads, also after a rollout and a scale-down", false, priorities::priorities),
     step("majority", "two of three volumes are lost, twice in a row", true, recovery::majority),
     step("survivors", "two of four volumes are lost, and the user chooses the survivor", false, recovery::survivors),
     step("disaster", "a namespace is deleted under load, and restored from S3", true, backup::disaster),
