@@ -105,6 +105,32 @@ fn compare_runs_an_api_server() {
 }
 
 #[test]
+fn compare_runs_an_api_server_on_a_slow_member() {
+    let Some(program) = require(tools::KUBE_APISERVER) else {
+        return;
+    };
+    let flags = format!("--stalls {STABLE_CLUSTER} --apiserver={}", program.display());
+    compare(&quorate(), None, &["slow-apiserver"], &flags);
+}
+
+#[test]
+fn compare_delays_the_syncs_of_both_servers() {
+    let Some(etcd) = etcd() else { return };
+    compare(&quorate(), Some(&etcd), &["slow-follower"], "--stalls");
+}
+
+#[test]
+fn compare_plots_latency_through_faults() {
+    let dir = tempfile::tempdir().unwrap();
+    let plot = dir.path().join("plot.svg");
+    let data = "--join-mib 1 --join-value 32768 --join-rate 20";
+    let flags = format!("--stalls {STABLE_CLUSTER} {data} --plot={}", plot.display());
+    compare(&quorate(), None, &["timeline"], &flags);
+    let svg = std::fs::read_to_string(plot).unwrap();
+    assert!(svg.contains("Leader crashes") && svg.ends_with("</svg>\n"), "{svg}");
+}
+
+#[test]
 fn compare_sends_wrong_passwords() {
     compare(&quorate(), None, &["login-flood"], "--ours-arg=--bcrypt-cost=4");
 }

@@ -9,7 +9,7 @@ use crate::catalogue::{self, Workload};
 use crate::cluster::Via;
 use crate::data_sizes::{FULL, QUICK};
 use crate::options::Options;
-use crate::targets;
+use crate::{stalls, targets};
 
 /// This variable names another etcd to compare with, besides the packaged one.
 const PEER: &str = "QUORATE_PEER";
@@ -18,6 +18,7 @@ pub const USAGE: &str = "\
 compare: etcd and Quorate in turn, under the same clients
 
   --everyday          three members with mutual TLS, as the chart runs them: idle, at low rates, with 1 to 100 clients
+  --stalls            the same members with a slow disk, a crash and at low rates; ends with a table of aims and floors
   --etcd PATH         an etcd to compare with; repeatable (default /usr/bin/etcd, and $QUORATE_PEER if set)
   --alone             measure our server only
   --ours PATH         our server (default target/release/quorate)
@@ -39,13 +40,13 @@ compare: etcd and Quorate in turn, under the same clients
   --memory-keys N     keys of the `memory` scenario (default 1000000)
   --watchers N        watchers of the `watchers` scenario (default 10000, 100 per stream)
   --repeats N         how often the `leader-*` scenarios replace the leader (default 10)
-  --join-mib N        MiB of data in `join` and `defrag` (default 1024)
+  --join-mib N        MiB of data in `join`, `defrag` and `timeline` (default 1024)
   --join-value N      bytes of each value of it (default 1024)
-  --join-rate N       puts per second during `join` and `defrag` (default 100)
+  --join-rate N       puts per second during `join`, `defrag`, `slow-*` and `timeline` (default 100)
   --large-mib N       MiB of data in the `large-*` scenarios (default 3277)
   --large-keys N      keys that hold it (default 1000000)
   --large-rate N      updates per second in `large-busy` (default 13000)
-  --apiserver PATH    the kube-apiserver of the `apiserver` scenario
+  --apiserver PATH    the kube-apiserver of the scenarios `apiserver` and `slow-apiserver`
   --targets           run the workloads that have targets, and print which targets are met
   --tls               TLS between clients and server, with client certificates
   --peer-tls          TLS between members, mutual
@@ -54,7 +55,7 @@ compare: etcd and Quorate in turn, under the same clients
   --dir PATH          parent of the data directories (default target/compare)
   --markdown          print the table as markdown
   --json FILE         write every single measurement to FILE
-  --plot FILE         draw the latency of a paced workload over its rates, as SVG
+  --plot FILE         draw the latency of a paced workload over its rates, or of `timeline` over time, as SVG
   --help
 ";
 
@@ -102,6 +103,7 @@ pub fn parse(words: impl Iterator<Item = String>) -> Result<Option<Options>, Bad
             "--clients" => flags.clients = Some(list(&flag, &value()?)?),
             "--rates" => flags.rates = Some(list(&flag, &value()?)?),
             "--everyday" => flags.everyday = true,
+            "--stalls" => flags.stalls = true,
             "--large-mib" => flags.large_mib = Some(positive(&flag, &value()?)? as u64),
             "--large-keys" => flags.large_keys = Some(positive(&flag, &value()?)? as u64),
             "--large-rate" => flags.large_rate = Some(positive(&flag, &value()?)? as u64),
@@ -166,6 +168,7 @@ struct Flags {
     markdown: bool,
     json: Option<PathBuf>,
     everyday: bool,
+    stalls: bool,
     rates: Option<Vec<usize>>,
     large_mib: Option<u64>,
     large_keys: Option<u64>,
@@ -176,7 +179,11 @@ struct Flags {
 
 impl Flags {
     fn with_defaults(mut self) -> Result<Options, BadArgument> {
-        if self.everyday {
+        if self.stalls {
+            self.clients.get_or_insert_with(|| vec![100]);
+            self.workloads.get_or_insert_with(|| stalls::WORKLOADS.to_owned());
+        }
+        if self.everyday || self.stalls {
             self.tls = true;
             self.peer_tls = true;
             self.members.get_or_insert(3);
@@ -220,11 +227,17 @@ impl Flags {
             None if self.targets => targets::workloads(members),
             None => catalogue::default_set(quick, members),
         };
-        if workloads.contains(&Workload::ApiServer) && self.apiserver.is_none() {
-            return Err(BadArgument("the workload apiserver needs --apiserver PATH".into()));
+        if let Some(workload) = workloads.iter().find(|workload| workload.needs_apiserver())
+            && self.apiserver.is_none()
+        {
+            let name = workload.name();
+            return Err(BadArgument(format!("the workload {name} needs --apiserver PATH")));
         }
-        if self.plot.is_some() && workloads.iter().all(|workload| workload.rates().is_empty()) {
-            return Err(BadArgument("--plot needs the workload paced-put or paced-kube".into()));
+        let has_plot = |workload: &Workload| *workload == Workload::Timeline || !workload.rates().is_empty();
+        if self.plot.is_some() && !workloads.iter().any(has_plot) {
+            return Err(BadArgument(
+                "--plot needs the workload paced-put, paced-kube or timeline".into(),
+            ));
         }
         Ok(Options {
             rates: self.rates,
@@ -255,6 +268,7 @@ impl Flags {
             peer_tls: self.peer_tls,
             users: self.users,
             targets: self.targets,
+            stalls: self.stalls,
             quick,
             dir: self.dir.unwrap_or_else(|| "target/compare".into()),
             markdown: self.markdown,
@@ -372,6 +386,7 @@ mod tests {
             ("--round-trip-ms 100", "--round-trip-ms needs --members 3 or 5"),
             ("--election-ms 10", "--election-ms 10: expected 50 to 49999"),
             ("--workloads rolling", "--workloads rolling: needs --members 3 or more"),
+            ("--stalls", "the workload slow-apiserver needs --apiserver PATH"),
             ("--alone --etcd a", "--alone excludes --etcd"),
         ] {
             assert_eq!(parse(line).unwrap_err(), BadArgument(text.into()));

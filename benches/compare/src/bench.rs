@@ -16,6 +16,7 @@ use crate::catalogue::Workload;
 use crate::cluster::{Cluster, Via};
 use crate::meter::{ELECTIONS, Meter, Metrics};
 use crate::options::Options;
+use crate::timeline::Timeline;
 
 pub const LOADERS: usize = 100;
 const TRICKLE_PUTS: usize = 4;
@@ -40,6 +41,7 @@ pub struct Bench<'a> {
     /// Operations per second of all clients together. `None`: the clients run in a closed loop.
     pub rate: Option<usize>,
     pub samples: Vec<Sample>,
+    pub timeline: Option<Timeline>,
 }
 
 impl Bench<'_> {

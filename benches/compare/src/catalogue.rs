@@ -50,10 +50,14 @@ pub enum Workload {
     LargeStore,
     LargeBusy,
     ApiServer,
+    SlowLeader,
+    SlowFollower,
+    SlowApiServer,
+    Timeline,
 }
 
 /// All workloads, with name and description.
-const ALL: [(Workload, &str, &str); 39] = [
+const ALL: [(Workload, &str, &str); 43] = [
     (W::Idle, "idle", "scenario: no client; CPU and memory"),
     (
         W::Floor,
@@ -201,6 +205,22 @@ const ALL: [(Workload, &str, &str); 39] = [
         "apiserver",
         "scenario: a real kube-apiserver (--apiserver) with churn and lists; its latency, the store's usage",
     ),
+    (
+        W::SlowLeader,
+        "slow-leader",
+        "scenario: each sync of the leader takes 200 ms longer; puts and gets at it, before and meanwhile",
+    ),
+    (W::SlowFollower, "slow-follower", "scenario: the same at a follower"),
+    (
+        W::SlowApiServer,
+        "slow-apiserver",
+        "scenario: the same for creates and gets of a kube-apiserver (--apiserver) that knows only that follower",
+    ),
+    (
+        W::Timeline,
+        "timeline",
+        "scenario: a client of a follower through slow disks, a defragmentation and the leader's crash; for --plot",
+    ),
 ];
 
 impl Workload {
@@ -231,7 +251,15 @@ impl Workload {
         matches!(
             self,
             W::GetFollower | W::LeaderKill | W::LeaderStop | W::LeaderMove | W::Rolling | W::Join | W::LargeBusy
-        )
+        ) || self.slows_a_disk()
+    }
+
+    pub fn slows_a_disk(self) -> bool {
+        matches!(self, W::SlowLeader | W::SlowFollower | W::SlowApiServer | W::Timeline)
+    }
+
+    pub fn needs_apiserver(self) -> bool {
+        matches!(self, W::ApiServer | W::SlowApiServer)
     }
 
     fn fits(self, members: usize) -> bool {
@@ -272,7 +300,7 @@ pub fn default_set(quick: bool, members: usize) -> Vec<Workload> {
     ALL.iter()
         .map(|(workload, ..)| *workload)
         .filter(|workload| workload.fits(members) && (quick || !workload.is_scenario()))
-        .filter(|workload| *workload != W::ApiServer)
+        .filter(|workload| !workload.needs_apiserver())
         .collect()
 }
 
@@ -295,7 +323,9 @@ pub fn select(names: &str, members: usize) -> Result<Vec<Workload>, SelectError>
             .filter(|(workload, full, _)| match name {
                 "all" => true,
                 "default" => !workload.is_scenario(),
-                "cluster" => workload.needs_cluster() && *workload != W::LargeBusy,
+                "cluster" => {
+                    workload.needs_cluster() && !matches!(workload, W::LargeBusy | W::SlowApiServer | W::Timeline)
+                }
                 _ => *full == name || full.starts_with(&group),
             })
             .map(|(workload, ..)| *workload)
@@ -320,7 +350,7 @@ pub fn listing() -> String {
         .iter()
         .map(|(_, name, about)| format!("{name:16} {about}\n"))
         .collect();
-    out.push_str("\ngroups: paced, large, put, get, list, cas, watch, lease, v2, leader, cluster (workloads that need --members 3 or more),\n        default (all but the scenarios), all\n");
+    out.push_str("\ngroups: paced, large, put, get, list, cas, watch, lease, v2, leader, slow, cluster (workloads that need --members 3 or more),\n        default (all but the scenarios), all\n");
     out
 }
 
@@ -342,7 +372,7 @@ mod tests {
 
     #[test]
     fn cluster_workloads_need_several_members() {
-        assert_eq!(select("cluster", 3).unwrap().len(), 6);
+        assert_eq!(select("cluster", 3).unwrap().len(), 8);
         assert!(select("get", 3).unwrap().contains(&W::GetFollower));
         assert!(!default_set(true, 1).contains(&W::Rolling));
         assert!(default_set(true, 3).contains(&W::Rolling));

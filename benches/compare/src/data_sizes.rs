@@ -20,11 +20,11 @@ pub struct DataSizes {
     pub watchers: u64,
     /// How often the leader is killed, stopped or moved.
     pub repeats: usize,
-    /// Size of the data in `join` and `defrag`, in bytes of keys and values.
+    /// Size of the data in `join`, `defrag` and `timeline`, in bytes of keys and values.
     pub join_bytes: u64,
     /// Size of each value of it.
     pub join_value_bytes: u64,
-    /// Puts per second during `join` and `defrag`.
+    /// Puts per second during `join`, `defrag`, `slow-*` and `timeline`.
     pub join_rate: u64,
     /// Size of the data in the `large-*` scenarios, in bytes of keys and values.
     pub large_bytes: u64,

@@ -17,6 +17,10 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         W::LargeStore => scenario::large::store::run(bench).await,
         W::LargeBusy => scenario::large::busy::run(bench).await,
         W::ApiServer => scenario::apiserver::run(bench).await,
+        W::SlowLeader => scenario::slow_member::run(bench, Via::Leader).await,
+        W::SlowFollower => scenario::slow_member::run(bench, Via::Follower).await,
+        W::SlowApiServer => scenario::apiserver::run_on_slow_member(bench).await,
+        W::Timeline => scenario::timeline::run(bench).await,
         W::Put256 => kv::put(bench, 256).await,
         W::Put1k => kv::put(bench, 1024).await,
         W::GetLinearizable => kv::get(bench, bench.options.via, false).await,
@@ -55,7 +59,9 @@ async fn at_each_rate<'a>(
     bench: &mut Bench<'a>,
     workload: impl AsyncFn(&mut Bench<'a>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    for &rate in bench.options.rates.as_deref().unwrap_or(bench.workload.rates()) {
+    let own = bench.workload.rates();
+    let own = if bench.options.stalls { &own[..1] } else { own };
+    for &rate in bench.options.rates.as_deref().unwrap_or(own) {
         bench.rate = Some(rate);
         workload(bench).await?;
     }

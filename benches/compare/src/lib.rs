@@ -3,11 +3,12 @@
 //! Each layer imports only from those below it:
 //!
 //! 1. [`args`] parses the command line; [`suite`] orders rounds, workloads and servers; [`dispatch`] starts a workload.
-//! 2. [`targets`], [`report`], [`plot`], [`environment`] and [`table`] produce the output.
+//! 2. [`targets`], [`stalls`], [`report`], [`plot`], [`environment`] and [`table`] produce the output.
 //! 3. [`workload`] has the measurements with closed-loop clients, and [`scenario`] all others.
 //! 4. [`mod@bench`] has their shared steps; [`meter`] measures a window; [`response_scan`] checks large responses.
-//! 5. [`options`], [`catalogue`] and [`data_sizes`] describe a run.
-//! 6. [`cluster`] and [`node`] run the servers, with [`program`], [`process`], [`ports`], [`tls`] and [`delay_proxy`].
+//! 5. [`options`], [`catalogue`] and [`data_sizes`] describe a run; [`timeline`] holds latencies over time.
+//! 6. [`cluster`] and [`node`] run the servers, with [`program`], [`process`], [`ports`], [`tls`], [`delay_proxy`] and
+//!    [`slow_disk`].
 //!
 //! The clients are those of [`quorate_load`].
 
@@ -31,9 +32,12 @@ pub mod program;
 pub mod report;
 pub mod response_scan;
 pub mod scenario;
+pub mod slow_disk;
+pub mod stalls;
 pub mod suite;
 pub mod table;
 pub mod targets;
+pub mod timeline;
 pub mod tls;
 pub mod workload;
 

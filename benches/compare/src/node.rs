@@ -16,6 +16,7 @@ use crate::delay_proxy::DelayProxy;
 use crate::ports;
 use crate::process::{Process, Signal};
 use crate::program::Program;
+use crate::slow_disk::{SlowDisk, Wrapper};
 use crate::tls::TlsMaterial;
 
 /// How long a server may take to respond after its start. It reads a large file completely first.
@@ -38,6 +39,8 @@ pub struct ClusterSettings {
     pub round_trip: Option<Duration>,
     /// Users have to log in.
     pub users: bool,
+    /// What the members run under, so that their disks can be made slow.
+    pub wrapper: Option<Wrapper>,
 }
 
 /// The directory and the addresses of a member.
@@ -152,6 +155,15 @@ impl Node {
 
     pub fn data_dir(&self) -> PathBuf {
         self.layout.dir.path().join("data")
+    }
+
+    /// Delays each sync of this member from now on. This needs [`ClusterSettings::wrapper`].
+    pub fn slow_disk(&self) -> anyhow::Result<SlowDisk> {
+        ensure!(
+            self.settings.wrapper.is_some(),
+            "this member's disk cannot be made slow"
+        );
+        SlowDisk::begin(self.layout.dir.path())
     }
 
     /// Stops the process and returns how long that took.
@@ -303,7 +315,11 @@ fn command(
     let client = layout.client_addr;
     let peer = layout.peer_url(settings);
     let scheme = scheme(settings.clients.as_ref());
-    let mut words: Vec<OsString> = vec![program.path.clone().into(), format!("--name={}", layout.name).into()];
+    let mut words: Vec<OsString> = Vec::new();
+    if let Some(wrapper) = &settings.wrapper {
+        words.extend(wrapper.words(layout.dir.path()));
+    }
+    words.extend([program.path.clone().into(), format!("--name={}", layout.name).into()]);
     words.push(with_path("--data-dir=", &layout.dir.path().join("data")));
     for flag in [
         format!("--listen-client-urls={scheme}://{client}"),

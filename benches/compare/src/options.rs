@@ -32,6 +32,8 @@ pub struct Options {
     pub peer_tls: bool,
     pub users: bool,
     pub targets: bool,
+    /// Prints the table of `--stalls`, and runs each paced workload at its first rate only.
+    pub stalls: bool,
     pub quick: bool,
     pub dir: PathBuf,
     pub markdown: bool,

@@ -9,6 +9,7 @@ use crate::catalogue::{LIST_CLIENTS_MAX, Workload};
 use crate::environment::Environment;
 use crate::meter::{CLIENT_CORES, ELECTIONS, PEAK_SUM, PERFORMANCE};
 use crate::table::Table;
+use crate::timeline::Timeline;
 
 /// If the clients use more than this share of their threads, throughput measures the client.
 const CLIENT_BOUND: f64 = 0.9;
@@ -24,6 +25,8 @@ pub struct Results {
     pub servers: Vec<String>,
     pub environment: Environment,
     pub measured: Vec<Measurement>,
+    /// Each with its server, in the order of the rounds.
+    pub timelines: Vec<(String, Timeline)>,
     pub failures: Vec<String>,
     /// Workloads that a server cannot run, because it lacks the calls.
     absent: Vec<(Workload, String)>,
@@ -35,6 +38,7 @@ impl Results {
             servers,
             environment,
             measured: Vec::new(),
+            timelines: Vec::new(),
             failures: Vec::new(),
             absent: Vec::new(),
         }
@@ -260,7 +264,7 @@ pub fn figure(value: Option<f64>) -> String {
     }
 }
 
-fn ratio(ours: Option<f64>, etcd: Option<f64>) -> String {
+pub fn ratio(ours: Option<f64>, etcd: Option<f64>) -> String {
     match (ours, etcd) {
         (Some(ours), Some(etcd)) if etcd > 0.0 && (ours / etcd).is_finite() => format!("{:.2}×", ours / etcd),
         _ => "–".to_owned(),

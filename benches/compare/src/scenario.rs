@@ -1,5 +1,6 @@
 //! Measurements without closed-loop clients. Each one has its own figures, with a column per server.
 
+mod local_client;
 mod paced_writer;
 mod retrying_writers;
 mod term_monitor;
@@ -17,6 +18,8 @@ pub mod leader_stop;
 pub mod login_flood;
 pub mod memory;
 pub mod rolling;
+pub mod slow_member;
+pub mod timeline;
 pub mod watchers;
 
 use std::time::Duration;

@@ -17,6 +17,8 @@ use crate::options::Options;
 use crate::plot;
 use crate::program::Program;
 use crate::report::{self, Measurement, Results};
+use crate::slow_disk::Wrapper;
+use crate::stalls;
 use crate::targets;
 use crate::tls;
 
@@ -82,12 +84,19 @@ async fn run(options: &Options) -> anyhow::Result<usize> {
         election: options.election,
         round_trip: options.round_trip,
         users: options.users,
+        wrapper: None,
     };
+    let slows_a_disk = options.workloads.iter().any(|workload| workload.slows_a_disk());
+    let wrapper = slows_a_disk.then(|| Wrapper::compile(scratch.path())).transpose()?;
     let values = Values::new();
     let mut results = Results::new(labels, Environment::detect(options));
 
     for round in 0..options.rounds {
         for &workload in &options.workloads {
+            let settings = ClusterSettings {
+                wrapper: wrapper.clone().filter(|_| workload.slows_a_disk()),
+                ..settings.clone()
+            };
             let mut order: Vec<&Program> = programs.iter().collect();
             if round % 2 == 1 {
                 order.reverse();
@@ -138,11 +147,14 @@ async fn run(options: &Options) -> anyhow::Result<usize> {
         fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
     }
     if let Some(path) = &options.plot {
-        fs::write(path, plot::latency_over_rate(&results)?).with_context(|| format!("write {}", path.display()))?;
+        fs::write(path, plot::svg(&results)?).with_context(|| format!("write {}", path.display()))?;
     }
     print!("{}", report::render(&results, options.markdown));
     if options.targets {
         print!("\n{}", targets::render(&results, options.markdown));
+    }
+    if options.stalls && options.workloads != [Workload::Timeline] {
+        print!("\n{}", stalls::render(&results, options.markdown));
     }
     Ok(results.failures.len())
 }
@@ -163,12 +175,16 @@ async fn run_workload(
         workload,
         rate: None,
         samples: Vec::new(),
+        timeline: None,
     };
     let mut result = dispatch::run(&mut bench).await;
     if let Err(dead) = bench.cluster.check_alive() {
         result = Err(dead); // report why the server exited, not the clients' errors that followed
     }
     let server = server.to_owned();
+    results
+        .timelines
+        .extend(bench.timeline.map(|timeline| (server.clone(), timeline)));
     results
         .measured
         .extend(bench.samples.into_iter().map(|sample| Measurement {

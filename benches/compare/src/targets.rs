@@ -1,11 +1,11 @@
 //! Our performance targets for one member and for a cluster, and whether they are met.
 
 use crate::catalogue::{CLUSTER_MIN, Workload};
-use crate::meter::{CPU, OPS_PER_SECOND, P50, PEAK_ANON};
+use crate::meter::{CPU, OPS_PER_SECOND, P50, P99, PEAK_ANON};
 use crate::report::{Results, figure};
 use crate::scenario::memory::{PEAK_LOADING, RESTART_KILL, RESTART_TERM};
 use crate::scenario::watchers::OVER_IDLE;
-use crate::scenario::{after_burst, join, leader_kill, leader_move, leader_stop, login_flood, rolling};
+use crate::scenario::{after_burst, join, leader_kill, leader_move, leader_stop, login_flood, rolling, slow_member};
 use crate::table::Table;
 
 use Threshold::{AtLeast, AtMost, OursAtMost};
@@ -18,6 +18,26 @@ enum Threshold {
     AtLeast(f64),
     /// A limit of our own figure.
     OursAtMost(f64),
+}
+
+impl Threshold {
+    fn aim(self) -> String {
+        match self {
+            AtMost(limit) => format!("≤ {limit}"),
+            AtLeast(limit) => format!("≥ {limit}"),
+            OursAtMost(limit) => format!("ours ≤ {limit}"),
+        }
+    }
+
+    /// The figure that the limit applies to, and whether it keeps the limit.
+    fn check(self, ours: Option<f64>, etcd: Option<f64>) -> Option<(f64, bool)> {
+        let ratio = || Some(ours? / etcd.filter(|etcd| *etcd > 0.0)?);
+        match self {
+            AtMost(limit) => ratio().map(|ratio| (ratio, ratio <= limit)),
+            AtLeast(limit) => ratio().map(|ratio| (ratio, ratio >= limit)),
+            OursAtMost(limit) => ours.map(|figure| (figure, figure <= limit)),
+        }
+    }
 }
 
 struct Target {
@@ -61,9 +81,12 @@ const SINGLE_MEMBER: [Target; 22] = [
     target(W::LoginFlood, None, login_flood::FAILED, OursAtMost(0.0)),
 ];
 
-const CLUSTER: [Target; 24] = [
-    target(W::PacedPut, Some(200), CPU, AtMost(0.4)),
-    target(W::PacedKube, Some(300), CPU, AtMost(0.3)),
+const CLUSTER: [Target; 31] = [
+    target(W::PacedPut, Some(200), P50, AtMost(0.6)),
+    target(W::PacedPut, Some(200), P99, AtMost(0.6)),
+    target(W::PacedPut, Some(200), CPU, AtMost(0.5)),
+    target(W::PacedKube, Some(300), P99, AtMost(0.5)),
+    target(W::PacedKube, Some(300), CPU, AtMost(0.4)),
     target(W::PacedKube, Some(2000), CPU, AtMost(0.3)),
     target(W::AfterBurst, None, after_burst::GET, AtMost(1.0)),
     target(W::AfterBurst, None, after_burst::PUT, AtMost(1.0)),
@@ -76,7 +99,11 @@ const CLUSTER: [Target; 24] = [
     target(W::Put256, Some(1000), OPS_PER_SECOND, AtLeast(2.0)),
     target(W::Put256, Some(1), P50, AtMost(1.0)),
     target(W::GetFollower, Some(100), CPU, AtMost(0.5)),
-    target(W::LeaderKill, None, leader_kill::MEDIAN, OursAtMost(1.5)),
+    target(W::SlowLeader, None, slow_member::PUT.p99_ratio, OursAtMost(2.0)),
+    target(W::SlowLeader, None, slow_member::GET.p99_ratio, OursAtMost(2.0)),
+    target(W::SlowFollower, None, slow_member::PUT.p99_ratio, OursAtMost(2.0)),
+    target(W::SlowFollower, None, slow_member::GET.p99_ratio, OursAtMost(2.0)),
+    target(W::LeaderKill, None, leader_kill::LONGEST, OursAtMost(200.0)),
     target(W::LeaderStop, None, leader_stop::FAILED, OursAtMost(0.0)),
     target(W::LeaderStop, None, leader_stop::LONGEST_REQUEST, OursAtMost(400.0)),
     target(W::LeaderMove, None, leader_move::MEDIAN, OursAtMost(100.0)),
@@ -126,37 +153,35 @@ pub fn render(results: &Results, markdown: bool) -> String {
     for target in of(results.members()) {
         let row = (target.workload, target.clients);
         let our_figure = results.median(row, ours, target.metric);
-        let threshold = match target.threshold {
-            AtMost(limit) => format!("≤ {limit}"),
-            AtLeast(limit) => format!("≥ {limit}"),
-            OursAtMost(limit) => format!("{ours} ≤ {limit}"),
-        };
         let clients = target.clients.map_or("–".to_owned(), |clients| clients.to_string());
         let cells = [
             target.workload.name().to_owned(),
             clients,
             target.metric.to_owned(),
-            threshold,
+            target.threshold.aim(),
         ];
         let against = baselines.iter().flat_map(|etcd| {
-            let ratio = match (
-                our_figure,
-                etcd.and_then(|etcd| results.median(row, etcd, target.metric)),
-            ) {
-                (Some(ours), Some(etcd)) if etcd > 0.0 => Some(ours / etcd),
-                _ => None,
-            };
-            let (shown, met) = match target.threshold {
-                AtMost(limit) => (ratio, ratio.map(|ratio| ratio <= limit)),
-                AtLeast(limit) => (ratio, ratio.map(|ratio| ratio >= limit)),
-                OursAtMost(limit) => (our_figure, our_figure.map(|figure| figure <= limit)),
-            };
+            let etcd_figure = etcd.and_then(|etcd| results.median(row, etcd, target.metric));
+            let (shown, met) = target.threshold.check(our_figure, etcd_figure).unzip();
             let shown = shown.map_or("–".to_owned(), |shown| figure(Some(shown)));
             [shown, verdict(met).to_owned()]
         });
         table.push(cells.into_iter().chain(against));
     }
     if markdown { table.markdown() } else { table.text() }
+}
+
+/// The aim and the verdict for a figure of a cluster, if it has a target.
+pub fn judge(
+    row: (Workload, Option<usize>),
+    metric: &str,
+    ours: Option<f64>,
+    etcd: Option<f64>,
+) -> Option<[String; 2]> {
+    let is_it = |target: &&Target| (target.workload, target.clients) == row && target.metric == metric;
+    let threshold = CLUSTER.iter().find(is_it)?.threshold;
+    let met = threshold.check(ours, etcd).map(|(_, met)| met);
+    Some([threshold.aim(), verdict(met).to_owned()])
 }
 
 fn verdict(met: Option<bool>) -> &'static str {

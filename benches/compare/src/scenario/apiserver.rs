@@ -1,5 +1,7 @@
 //! A real kube-apiserver on the store, with its watch cache and its other defaults. Clients replace, read and list
 //! ConfigMaps at a fixed rate. Measures the latency that they see, and what the store uses meanwhile.
+//!
+//! In `slow-apiserver` it talks to one member only, as with kubeadm, and that member's disk becomes slow.
 
 mod server;
 
@@ -15,13 +17,18 @@ use quorate_load::paced;
 use serde_json::json;
 
 use super::millis;
+use super::slow_member::{self, CREATE, GET};
 use crate::bench::Bench;
 use crate::meter::{Sampler, mib};
+use crate::node::Node;
 use server::{Api, ApiServer};
 
 const NAMESPACES: u64 = 10;
 const VALUE_BYTES: usize = 2 << 10;
 const CLIENTS: u64 = 20;
+/// Creates per second at a slow member, and as many gets. The API server shares the cores with the store.
+const SLOW_RATE: u64 = 50;
+const SLOW_OBJECTS: u64 = 100;
 
 #[derive(Clone, Copy)]
 enum Verb {
@@ -40,26 +47,12 @@ const MIX: [(Verb, f64, [&str; 2]); 3] = [
 ];
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let program = bench.options.apiserver.as_ref().context("no --apiserver")?;
     let began = Instant::now();
-    let server = ApiServer::start(program, &bench.options.dir, &bench.cluster).await?;
+    let server = start(bench, bench.cluster.nodes()).await?;
     let mut metrics = vec![("API server ready, s", began.elapsed().as_secs_f64())];
-    for namespace in 0..NAMESPACES {
-        let body = json!({"metadata": {"name": format!("load-{namespace}")}});
-        server.api.call(Method::POST, "/api/v1/namespaces", Some(body)).await?;
-    }
     let objects = bench.options.sizes.apiserver_objects;
     let next = Arc::default();
-    let clients = |verb| -> Vec<_> {
-        let client = |number| Client {
-            api: server.api.clone(),
-            verb,
-            random: Random::new(number),
-            objects,
-            next: Arc::clone(&next),
-        };
-        (0..CLIENTS).map(client).collect()
-    };
+    let clients = |verb| Client::many(CLIENTS, &server.api, verb, objects, &next);
     let created = drive(clients(Verb::Create), Limit::Ops(objects)).await?;
     metrics.push(("creates per second", objects as f64 / created.elapsed.as_secs_f64()));
 
@@ -84,6 +77,37 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub async fn run_on_slow_member(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let member = slow_member::choose(bench, bench.options.via).await?;
+    let server = start(bench, &bench.cluster.nodes()[member..=member]).await?;
+    let next = Arc::default();
+    // Enough clients to keep the rate while responses take two seconds.
+    let clients = |verb| Client::many(2 * SLOW_RATE, &server.api, verb, SLOW_OBJECTS, &next);
+    drive(clients(Verb::Create), Limit::Ops(SLOW_OBJECTS)).await?;
+    let load = async |limit| {
+        let [creates, gets] =
+            [Verb::Create, Verb::Get].map(|verb| paced::run(clients(verb), limit, Some(SLOW_RATE as f64)));
+        anyhow::Ok(<[_; 2]>::from(tokio::try_join!(creates, gets)?))
+    };
+    // The API server is still busy with its own start, which would flatter the ratio of slow to healthy.
+    load(Limit::Time(3 * bench.options.sizes.warm_up)).await?;
+    let window = async || load(bench.options.limit).await;
+    let metrics = slow_member::healthy_then_slow(bench, member, [CREATE, GET], window).await?;
+    bench.record(metrics);
+    Ok(())
+}
+
+/// Starts the API server on these members, and creates the namespaces.
+async fn start(bench: &Bench<'_>, members: &[Node]) -> anyhow::Result<ApiServer> {
+    let program = bench.options.apiserver.as_ref().context("no --apiserver")?;
+    let server = ApiServer::start(program, &bench.options.dir, &bench.cluster, members).await?;
+    for namespace in 0..NAMESPACES {
+        let body = json!({"metadata": {"name": format!("load-{namespace}")}});
+        server.api.call(Method::POST, "/api/v1/namespaces", Some(body)).await?;
+    }
+    Ok(server)
+}
+
 struct Client {
     api: Api,
     verb: Verb,
@@ -91,6 +115,19 @@ struct Client {
     objects: u64,
     /// The next object to create.
     next: Arc<AtomicU64>,
+}
+
+impl Client {
+    fn many(count: u64, api: &Api, verb: Verb, objects: u64, next: &Arc<AtomicU64>) -> Vec<Self> {
+        let client = |number| Self {
+            api: api.clone(),
+            verb,
+            random: Random::new(number),
+            objects,
+            next: Arc::clone(next),
+        };
+        (0..count).map(client).collect()
+    }
 }
 
 impl Worker for Client {

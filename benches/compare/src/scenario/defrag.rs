@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use quorate_load::data;
 use quorate_load::grpc::{Caller, Rpc};
 use quorate_types::proto::etcdserverpb::{
@@ -12,6 +12,7 @@ use quorate_types::proto::etcdserverpb::{
 
 use super::paced_writer::PacedWriter;
 use crate::bench::Bench;
+use crate::cluster::Via;
 use crate::meter::{mib, wait_until_idle};
 
 const KEY_BYTES: u64 = 64;
@@ -19,20 +20,13 @@ const KEY_BYTES: u64 = 64;
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 
 pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
-    let value_bytes = bench.options.sizes.join_value_bytes;
-    let keys = bench.options.sizes.join_bytes.div_ceil(KEY_BYTES + value_bytes);
-    for _ in 0..2 {
-        bench.fill(keys, value_bytes as usize, data::memory_key).await?;
+    fill_twice(bench).await?;
+    let revision = bench.revision().await?;
+    if !at_once {
+        compact(bench).await?;
     }
     let leader = bench.cluster.leadership().await?.leader;
     let mut caller = Caller::connect(&bench.cluster.nodes()[leader].endpoint()).await?;
-    let revision = status(&mut caller).await?.header.context("no header")?.revision;
-    let physical = !at_once;
-    let compact = CompactionRequest { revision, physical };
-    if !at_once {
-        let _: CompactionResponse = caller.unary(Rpc::Compact, &compact).await?;
-        wait_until_idle(&bench.cluster.pids()).await?;
-    }
 
     let (mut writer, before) = PacedWriter::idle(bench).await?;
     let was = status(&mut caller).await?;
@@ -40,7 +34,11 @@ pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
     writer.take_slowest();
     let began = Instant::now();
     if at_once {
-        let _: CompactionResponse = caller.unary(Rpc::Compact, &compact).await?;
+        let request = CompactionRequest {
+            revision,
+            physical: false,
+        };
+        let _: CompactionResponse = caller.unary(Rpc::Compact, &request).await?;
     }
     let _: DefragmentResponse = caller.unary(Rpc::Defragment, &DefragmentRequest {}).await?;
     let took = began.elapsed();
@@ -71,6 +69,27 @@ pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
     ];
     bench.record(metrics);
     Ok(())
+}
+
+/// Writes each key twice, so that a compaction frees half of the file.
+pub(super) async fn fill_twice(bench: &Bench<'_>) -> anyhow::Result<()> {
+    let value_bytes = bench.options.sizes.join_value_bytes;
+    let keys = bench.options.sizes.join_bytes.div_ceil(KEY_BYTES + value_bytes);
+    for _ in 0..2 {
+        bench.fill(keys, value_bytes as usize, data::memory_key).await?;
+    }
+    Ok(())
+}
+
+/// Compacts all history, and waits until the members are idle.
+pub(super) async fn compact(bench: &Bench<'_>) -> anyhow::Result<()> {
+    let request = CompactionRequest {
+        revision: bench.revision().await?,
+        physical: true,
+    };
+    let mut caller = bench.pool_via(Via::Leader, 1).await?.caller(0);
+    let _: CompactionResponse = caller.unary(Rpc::Compact, &request).await?;
+    wait_until_idle(&bench.cluster.pids()).await
 }
 
 async fn status(caller: &mut Caller) -> anyhow::Result<StatusResponse> {

@@ -1,4 +1,4 @@
-//! Kills the leader and measures the time until a write succeeds again on any member, in units of the election timeout.
+//! Kills the leader and measures the time until a write succeeds again on any member.
 //!
 //! Attempts start every few milliseconds on each remaining member and don't wait for earlier ones. An attempt that was
 //! forwarded to the dead leader may hang for seconds, while a later one on the same member already succeeds.
@@ -15,8 +15,8 @@ use super::{election_timeout, millis, spread};
 use crate::bench::{Bench, put};
 use crate::node::Stop;
 
-/// Name of the figure that has a target.
-pub const MEDIAN: &str = "until a write succeeds, median, in election timeouts";
+pub const MEDIAN: &str = "until a write succeeds, median, ms";
+pub const LONGEST: &str = "until a write succeeds, longest, ms";
 
 const ATTEMPT_EVERY: Duration = Duration::from_millis(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,13 +63,11 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     }
 
     let [median, p90, longest] = spread(times);
-    let in_timeouts = |time: Duration| time.as_secs_f64() / timeout.as_secs_f64();
     let metrics = vec![
-        (MEDIAN, in_timeouts(median)),
-        ("… p90, in election timeouts", in_timeouts(p90)),
-        ("… median, ms", millis(median)),
-        ("… p90, ms", millis(p90)),
-        ("… longest, ms", millis(longest)),
+        (MEDIAN, millis(median)),
+        ("until a write succeeds, p90, ms", millis(p90)),
+        (LONGEST, millis(longest)),
+        ("median, in election timeouts", median.div_duration_f64(timeout)),
         ("election timeout, ms", millis(timeout)),
         ("repetitions", bench.options.sizes.repeats as f64),
     ];

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::cluster::Cluster;
+use crate::node::Node;
 use crate::process::Process;
 use crate::{ports, tls};
 
@@ -28,8 +29,8 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// Returns when the server is ready.
-    pub async fn start(program: &Path, parent: &Path, cluster: &Cluster) -> anyhow::Result<Self> {
+    /// Returns when the server is ready. It talks only to `members` of the cluster.
+    pub async fn start(program: &Path, parent: &Path, cluster: &Cluster, members: &[Node]) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("apiserver-").tempdir_in(parent)?;
         let own = tls::generate(dir.path())?;
         let addr = ports::free()?;
@@ -38,8 +39,7 @@ impl ApiServer {
         } else {
             "http"
         };
-        let urls = cluster
-            .nodes()
+        let urls = members
             .iter()
             .map(|node| format!("{scheme}://{}", node.endpoint().addr));
         let mut files = vec![
