@@ -4,6 +4,9 @@
 //! stops the node for good. So commands are refused while there is still space, in two steps: first those that grow the
 //! store, later those that free space. The last bytes are for raft itself. The store's file has its own reserve
 //! (`store/backend`), and the server checks the quota before that (`server/api/v3/limits`).
+//!
+//! Entries stay in memory until they are synced, and followers commit them without the leader's disk. So a batch also
+//! waits while too much is not synced.
 
 use quorate_wal::Wal;
 use std::sync::Arc;
@@ -34,7 +37,7 @@ const FREEING: Reserve = Reserve {
 #[derive(Debug, PartialEq, Eq)]
 pub enum BatchVerdict {
     Append,
-    /// It is not known yet whether the disk has room.
+    /// It is not known yet whether the disk has room, or the disk has to catch up.
     Wait,
     Refuse,
 }
@@ -46,14 +49,17 @@ pub struct LogSpace {
     grows: Arc<AtomicBool>,
     writable: Box<dyn Fn() -> u64 + Send + Sync>,
     preparing: Box<dyn Fn() -> bool + Send + Sync>,
+    has_backlog: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl LogSpace {
-    pub fn of(wal: Wal) -> Self {
+    pub fn of(wal: Wal, unsynced_bytes_max: usize) -> Self {
         let preparer = wal.clone();
+        let writer = wal.clone();
         Self {
             segments_hold_reserve: wal.segment_bytes() > GROWING.from_batch,
             preparing: Box::new(move || preparer.is_preparing()),
+            has_backlog: Box::new(move || writer.unsynced_bytes() > unsynced_bytes_max),
             ..Self::new(wal.space(), move || wal.writable_bytes())
         }
     }
@@ -64,6 +70,7 @@ impl LogSpace {
             grows,
             writable: Box::new(writable),
             preparing: Box::new(|| false),
+            has_backlog: Box::new(|| false),
         }
     }
 
@@ -89,6 +96,9 @@ impl LogSpace {
 
     /// Decides on a batch of `bytes`, with `handed_over` bytes of earlier batches on their way into the log.
     pub fn check_batch(&self, grows_store: bool, bytes: usize, handed_over: usize) -> BatchVerdict {
+        if (self.has_backlog)() {
+            return BatchVerdict::Wait;
+        }
         // The batch counts twice, because one that does not fit into the current segment may leave as much unused.
         let needed = bytes.saturating_mul(2).saturating_add(handed_over);
         // Read first, because the end of a preparation changes the two other values.

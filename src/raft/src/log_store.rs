@@ -91,6 +91,10 @@ impl LogStore {
         Self { read_bytes, ..self }
     }
 
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.read_bytes
+    }
+
     /// The position up to which the log is durable.
     pub fn flushed(&self) -> Flushed {
         self.flushed.clone()
@@ -108,7 +112,7 @@ impl LogStore {
 
     /// Whether the log has the entry with this position and term.
     pub(crate) fn contains(&self, id: LogId) -> bool {
-        contains(&self.wal, id)
+        self.wal.term_at(position(id.index)) == Some(id.leader_id.term)
     }
 
     /// The newest term in which this member has voted.
@@ -137,6 +141,11 @@ impl LogStore {
     /// How long appends have been in flight without one completing; zero if none is in flight.
     pub fn stuck_for(&self) -> Duration {
         self.syncs.stuck_for()
+    }
+
+    /// How long an append takes at present: the last one if it is recent, or the one in progress if that is longer.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.timings.recent_sync().max(self.stuck_for())
     }
 
     /// Reads entries of `range`: about `max_bytes` at most, but at least one entry if there is one.
@@ -212,14 +221,6 @@ fn from_start(entries: Vec<Entry>, start: u64) -> io::Result<Vec<Entry>> {
             Err(io::Error::other(format!("the log has no entry {start}, and {found}")))
         }
     }
-}
-
-/// Whether a log has the entry with this position and term.
-pub(crate) fn contains(wal: &Wal, id: LogId) -> bool {
-    let at = position(id.index);
-    let is_it = |found: &quorate_wal::Entry| found.pos.term == id.leader_id.term;
-    wal.read(at..at + 1, 1)
-        .is_ok_and(|found| found.first().is_some_and(is_it))
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {

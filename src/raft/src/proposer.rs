@@ -99,6 +99,8 @@ pub struct Proposer {
     failed: AtomicU64,
     /// Bytes of all members' batches that were handed to openraft here and have no result yet.
     handed_over_bytes: AtomicUsize,
+    /// When a batch last had to wait for this member's log.
+    held_up_at: Mutex<Option<Instant>>,
     pub(crate) apply_clock: Arc<ApplyClock>,
 }
 
@@ -151,6 +153,7 @@ impl Proposer {
             pending: AtomicUsize::new(0),
             failed: AtomicU64::new(0),
             handed_over_bytes: AtomicUsize::new(0),
+            held_up_at: Mutex::default(),
         }
     }
 
@@ -278,9 +281,15 @@ impl Proposer {
             match self.space.check_batch(grows_store, bytes, handed_over) {
                 BatchVerdict::Append => return true,
                 BatchVerdict::Refuse => return false,
-                BatchVerdict::Wait => tokio::time::sleep(SPACE_POLL).await,
+                BatchVerdict::Wait => *self.held_up_at.lock() = Some(Instant::now()),
             }
+            tokio::time::sleep(SPACE_POLL).await;
         }
+    }
+
+    /// Whether a batch has had to wait for this member's log within the last `period`.
+    pub(crate) fn was_held_up(&self, period: Duration) -> bool {
+        self.held_up_at.lock().is_some_and(|at| at.elapsed() <= period)
     }
 }
 

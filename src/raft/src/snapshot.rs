@@ -39,8 +39,8 @@ pub(crate) async fn fresh_snapshot(store: &Store) -> io::Result<SnapshotOf<TypeC
     let store = store.clone();
     let built = spawn_blocking(move || {
         match store.flush() {
-            // The disk is full: name the last commit that is durable, because an error here would stop the node.
-            Err(Error::Backend(backend::Error::DiskFull)) => {}
+            // Name the last commit that is durable, because an error here would stop the node.
+            Err(Error::Backend(backend::Error::DiskFull | backend::Error::AheadOfLog)) => {}
             flushed => drop(flushed.map_err(io::Error::other)?),
         }
         durable_snapshot(&store)

@@ -2,11 +2,13 @@
 //!
 //! A batch's commands are applied in order. Then this member responds to the callers that wait for them here, from its
 //! own apply, so that a later read on the same endpoint does not go back in time.
+//!
+//! A committed entry is durable on a quorum, so apply does not wait for this member's own sync. The store's commit does.
 
 use crate::batch;
 use crate::lessor::{Lessor, Monotonic, Remainder, StoredLease};
 use crate::log_space::LogSpace;
-use crate::log_store::{Flushed, LogStore};
+use crate::log_store::LogStore;
 use crate::observer::Observer;
 use crate::proposer::{Proposer, ProposerId, QUEUED_BYTES};
 use crate::runtime::{blocking, watch};
@@ -44,8 +46,6 @@ pub struct Listeners {
     pub applied: watch::Sender<u64>,
     /// Notified when the members table changes.
     pub members_changed: watch::Sender<()>,
-    /// Apply waits until an entry is durable in this member's log.
-    pub flushed: Flushed,
 }
 
 impl Listeners {
@@ -67,7 +67,6 @@ impl Listeners {
             observer: Arc::new(()),
             applied,
             members_changed: watch::Sender::new(()),
-            flushed: Flushed::upto(u64::MAX),
         };
         (listeners, position)
     }
@@ -216,7 +215,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 index: position(entry.log_id.index),
                 term: entry.log_id.leader_id.term,
             };
-            self.listeners.flushed.wait(at.index).await?;
             match entry.payload {
                 _ if self.awaits_restart => {}
                 EntryPayload::Normal(batch) => {

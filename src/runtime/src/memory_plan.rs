@@ -100,12 +100,12 @@ pub struct Plan {
     /// The store commits at once when this many bytes of changes are queued.
     pub commit: usize,
     /// Changes that are not yet committed to the store's file. At this limit the apply of further entries waits, and so
-    /// do the writes behind them.
+    /// do the writes behind them. The entries that a leader has not synced may take half as much.
     pub pending: usize,
     /// Cache of the newest log entries.
     pub log: usize,
-    /// Size of the pieces in which entries are read from the log. Up to 16 pieces are in flight to each follower that
-    /// is behind.
+    /// Size of the pieces in which entries are read from the log. The appends in flight to a follower have at most the
+    /// size of 16 pieces.
     pub entries: usize,
     /// Writes that have arrived and have no response yet. At this limit, further writes wait before they are proposed.
     pub writes: usize,

@@ -406,7 +406,10 @@ impl Writer {
         let wanted = self.shared.mvcc.read().compacted >= 0;
         // Replaced before the old file is retired: a caller that gets `Replaced` from the old one then finds the new
         // one.
+        let synced_log = self.root.synced_log.lock();
+        self.shared.backend.set_synced_log(*synced_log);
         self.root.current.store(self.shared.clone());
+        drop(synced_log);
         self.shared.compaction.restart(wanted);
         old.backend.retire();
         #[cfg(feature = "planted")]

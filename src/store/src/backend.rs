@@ -9,6 +9,7 @@
 //! Clients wait for the log only. This file follows it in large commits, every second or every 8 MiB. These invariants
 //! hold at every moment, power loss included:
 //! * a commit ends between two entries and contains both their effects and their applied index;
+//! * a commit contains no entry that the member's log has not synced: see [`SyncedLog`];
 //! * a commit that was reported durable is there after a restart, and opening the file takes milliseconds;
 //! * a value that was pushed and not compacted can be read: above a View's bound from memory, else from the file;
 //! * corrupt bytes cause an error and are never returned as data;
@@ -33,6 +34,7 @@ mod snapshot_builder;
 mod snapshot_export;
 mod snapshot_format;
 mod snapshot_import;
+mod synced_log;
 mod view;
 
 use std::path::Path;
@@ -65,6 +67,7 @@ pub(crate) use self::snapshot_builder::SnapshotBuilder;
 pub(crate) use self::snapshot_export::{Image, Pieces};
 pub(crate) use self::snapshot_format::StreamRow;
 pub(crate) use self::snapshot_import::{Import, OnRows};
+pub use self::synced_log::SyncedLog;
 use self::view::InUse;
 pub use self::view::View;
 use crate::simulation_hooks::OnWork;
@@ -221,6 +224,7 @@ impl Backend {
             shared: shared.clone(),
             options: options.clone(),
             replaced: Vec::new(),
+            was_slow: false,
         };
         committer.publish()?;
         let worker = if stepped {
@@ -356,6 +360,23 @@ impl Backend {
         }
     }
 
+    /// Lets the backend commit the entries that the log has synced.
+    pub(crate) fn set_synced_log(&self, log: SyncedLog) {
+        let mut control = self.shared.control.lock();
+        let has_waited = control.awaits_log();
+        control.log = log;
+        let can_go_on = has_waited && !control.awaits_log();
+        drop(control);
+        if can_go_on {
+            self.shared.wake();
+        }
+    }
+
+    /// See [`crate::Store::pending_percent`].
+    pub(crate) fn pending_percent(&self) -> usize {
+        self.shared.control.lock().queued_bytes / self.options.pending_bytes_max.div_ceil(100).max(1)
+    }
+
     /// Whether so little is queued that [`Backend::push`] will not wait for a commit.
     pub fn is_far_from_blocking(&self) -> bool {
         self.shared.control.lock().queued_bytes <= self.options.pending_bytes_max / 4
@@ -378,9 +399,12 @@ impl Backend {
         {
             let mut control = self.shared.control.lock();
             control.refusal()?;
+            if control.log.has_failed && !control.may_commit(applied) {
+                return Err(Error::AheadOfLog);
+            }
             while control.queued_bytes > 0 && control.queued_bytes + cost.bytes > self.options.pending_bytes_max {
                 control.flush_to = control.pushed;
-                self.await_commit(&mut control);
+                self.await_commit(&mut control)?;
                 control.refusal()?;
             }
         }
@@ -426,7 +450,12 @@ impl Backend {
     }
 
     /// Waits up to 100 ms for a commit by the backend thread. Without a thread, makes the next commit itself.
-    fn await_commit(&self, control: &mut MutexGuard<'_, Control>) {
+    fn await_commit(&self, control: &mut MutexGuard<'_, Control>) -> Result<(), Error> {
+        // In a simulation, the log is synced by the thread that would wait here.
+        let is_stepped = matches!(self.worker, Worker::Stepped(_));
+        if control.awaits_log() && (control.log.has_failed || is_stepped) {
+            return Err(Error::AheadOfLog);
+        }
         match &self.worker {
             Worker::Thread(_) => {
                 self.shared.work.notify_one();
@@ -436,6 +465,7 @@ impl Backend {
                 committer.lock().as_mut().map(Committer::step);
             }),
         }
+        Ok(())
     }
 
     /// Makes one commit, for a backend without a thread. Returns false if nothing is queued.
@@ -457,8 +487,8 @@ impl Backend {
         Ok(View::new(published, self.shared.clone()))
     }
 
-    /// Makes everything durable that was pushed before the call. Returns [`Error::DiskFull`] instead of waiting for
-    /// space.
+    /// Makes everything durable that was pushed before the call. Waits for the log, but returns [`Error::DiskFull`]
+    /// instead of waiting for space.
     pub fn flush(&self) -> Result<Durable, Error> {
         let mut control = self.shared.control.lock();
         let target = control.pushed;
@@ -468,7 +498,7 @@ impl Backend {
             if self.shared.disk.load().space().is_stalled() {
                 return Err(Error::DiskFull);
             }
-            self.await_commit(&mut control);
+            self.await_commit(&mut control)?;
         }
         Ok(Durable {
             last: control.applied,

@@ -14,8 +14,8 @@ pub enum Bug {
     AckBeforeSync,
     /// A vote is sent before it is durable.
     VoteBeforeSync,
-    /// A committed entry is applied before it is durable on this member.
-    ApplyBeforeSync,
+    /// The backend commits an entry before it is durable in this member's log.
+    CommitAheadOfLog,
     /// A batch that is in the log twice is executed twice.
     ExecutedTwice,
     /// A read shares a barrier whose message was sent before the read began.

@@ -40,7 +40,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_types::proto::quorate::peer::NewestBatch;
 
 use crate::backend::disk::Location;
-use crate::backend::{self, Applied, Backend};
+use crate::backend::{self, Applied, Backend, SyncedLog};
 use crate::mvcc::index::Index;
 use crate::mvcc::open_reads::OpenReads;
 use crate::mvcc::value_cache::ValueCache;
@@ -194,4 +194,6 @@ pub(crate) struct Root {
     /// Set for a store without threads, which calls this when it has work.
     pub on_work: Option<OnWork>,
     pub new_file: NewFileState,
+    /// Locked while it is passed to a backend, so that a new file misses no update.
+    pub synced_log: Mutex<SyncedLog>,
 }

@@ -26,7 +26,7 @@ use quorate_types::proto::quorate::Standby;
 use quorate_types::proto::quorate::peer::NewestBatch;
 use quorate_types::{ClusterId, LeaseId, Lineage, MemberId, Revision};
 
-use crate::backend::{self, Applied, Durable, Sizes};
+use crate::backend::{self, Applied, Durable, Sizes, SyncedLog};
 use crate::command::{Principal, STANDBYS_KNOWN};
 use crate::error::Error;
 use crate::state::hash_kv::HashKv;
@@ -271,7 +271,19 @@ impl Store {
         self.root.current.load().backend.is_full()
     }
 
-    /// Blocks until everything applied before the call is durable in the file.
+    /// The share of their memory that changes take which are applied and not committed. At 100, apply waits.
+    pub fn pending_percent(&self) -> usize {
+        self.root.current.load().backend.pending_percent()
+    }
+
+    /// Tells the store how far the member's log is durable. The file gets no later entry.
+    pub fn set_synced_log(&self, log: SyncedLog) {
+        let mut known = self.root.synced_log.lock();
+        *known = log;
+        self.root.current.load().backend.set_synced_log(log);
+    }
+
+    /// Blocks until everything applied before the call is durable in the log and in the file.
     pub fn flush(&self) -> Result<Durable, Error> {
         loop {
             match self.shared().backend.flush() {

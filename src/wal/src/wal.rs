@@ -304,6 +304,11 @@ impl Wal {
         Ok(entries)
     }
 
+    /// The term of an entry that the log has, or that was the last to be purged. Does not read from the disk.
+    pub fn term_at(&self, index: u64) -> Option<u64> {
+        self.0.shared.core.lock().log.term_at(index)
+    }
+
     /// Whether the entries from `index` on are in memory, so that reading them does not wait for the disk.
     pub fn is_cached(&self, index: u64) -> bool {
         index >= self.0.shared.core.lock().log.cached_from()
@@ -376,6 +381,12 @@ impl Wal {
         let ready = self.0.shared.preparer.ready_bytes();
         let core = self.0.shared.core.lock();
         (core.writable_bytes + ready).saturating_sub((core.queued_bytes + core.writing_bytes) as u64)
+    }
+
+    /// About how many bytes of operations are not synced yet. They are held in memory.
+    pub fn unsynced_bytes(&self) -> usize {
+        let core = self.0.shared.core.lock();
+        core.queued_bytes + core.writing_bytes
     }
 
     /// See [`Options::segment_bytes`].

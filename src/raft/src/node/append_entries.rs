@@ -2,8 +2,8 @@
 
 use super::Shared;
 use crate::handle::read_state;
-use crate::log_store::contains;
 use crate::types::{LogId, TypeConfig, position};
+use futures_util::FutureExt;
 use openraft::error::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::pin::pin;
@@ -27,15 +27,19 @@ impl Shared {
         request: AppendEntriesRequest<TypeConfig>,
         is_awaited: bool,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
-        let is_heartbeat = is_awaited && request.entries.is_empty();
+        let is_empty = request.entries.is_empty();
         let vote = request.vote;
         let known = request.prev_log_id;
         // The request must enter openraft's queue at this first poll. If the task had used up its budget, tokio would
         // put it off, and wake the waiting appends in reverse order. The leader would then get a conflict for an entry
         // that it has just seen acknowledged.
         let mut response = pin!(unconstrained(self.raft.append_entries(request)));
-        if !is_heartbeat {
+        if !is_empty {
             return response.await;
+        }
+        if !is_awaited {
+            // The report of a commit. Waiting for the sync of the entries before it would only take memory.
+            return response.now_or_never().unwrap_or(Ok(AppendEntriesResponse::Success));
         }
         if let Ok(response) = timeout(SYNC_TIMEOUT, &mut response).await {
             return response;
@@ -55,7 +59,7 @@ impl Shared {
     }
 
     fn is_durable(&self, entry: LogId) -> bool {
-        self.flushed.holds(position(entry.index)) && contains(&self.wal, entry)
+        self.flushed.holds(position(entry.index)) && self.log.contains(entry)
     }
 }
 

@@ -92,6 +92,13 @@ impl Shared {
         Some(metrics.last_log_index.map_or(0, position))
     }
 
+    /// The position of the last entry that this member knows to be committed.
+    pub(super) fn cluster_committed(&self) -> u64 {
+        let metrics = self.raft.data_metrics();
+        let committed = metrics.borrow_watched().cluster_committed;
+        committed.map_or(0, |committed| position(committed.index))
+    }
+
     /// The position up to which a member is known to have this leader's log; 0 if unknown.
     pub(super) fn matched(&self, member: u64) -> u64 {
         let metrics = self.raft.metrics();

@@ -16,8 +16,6 @@ use crate::lessor::{Renewal, TimeToLive};
 use crate::peer::{Lane, Request, Response};
 use crate::read_index::Arrival;
 use crate::runtime::watch;
-use crate::types::position;
-use openraft::async_runtime::WatchReceiver;
 use quorate_types::LeaseId;
 use quorate_types::proto::quorate::peer::{LeaseRequest, LeaseResponse, lease_response};
 use std::future::Future;
@@ -237,14 +235,10 @@ impl Shared {
         }
     }
 
-    /// Waits until everything that is committed now is applied here. While this member's disk is slow, other members
-    /// may already have applied and acknowledged it.
+    /// Waits until everything that is committed now is applied here, because other members may already have
+    /// applied and acknowledged it.
     async fn wait_committed_applied(&self) -> Result<(), LeaseError> {
-        let committed = {
-            let metrics = self.raft.data_metrics();
-            let committed = metrics.borrow_watched().cluster_committed;
-            committed.map_or(0, |committed| position(committed.index))
-        };
+        let committed = self.cluster_committed();
         if *self.applied.borrow() >= committed {
             return Ok(());
         }

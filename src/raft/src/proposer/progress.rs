@@ -4,6 +4,8 @@
 //! queued ── queue ──► sent ── forwarding ──► appended ── sync ──► synced ── quorum, apply ──► applied
 //! ```
 //!
+//! If a quorum of other members syncs first, the batch is applied without this member's sync, and that stage is empty.
+//!
 //! The commands of a batch share one record, so a command costs no reading of the clock.
 
 use parking_lot::Mutex;
@@ -47,8 +49,8 @@ pub struct Progress {
 #[derive(Clone, Copy, Default)]
 struct Marks {
     forwarded: Option<Instant>,
-    appended: Option<Instant>,
-    /// These two have the reading of the [`ApplyClock`].
+    /// These three have the reading of the [`ApplyClock`].
+    appended: Option<(Instant, Duration)>,
     synced: Option<(Instant, Duration)>,
     applied: Option<(Instant, Duration)>,
 }
@@ -76,7 +78,8 @@ impl Progress {
     }
 
     pub(crate) fn appended(&self, now: Instant) {
-        self.marks.lock().appended.get_or_insert(now);
+        let mark = (now, self.apply_clock.read(now));
+        self.marks.lock().appended.get_or_insert(mark);
     }
 
     pub(crate) fn synced(&self, now: Instant) {
@@ -95,8 +98,13 @@ impl Progress {
             let now = Instant::now();
             (now, self.apply_clock.read(now))
         });
-        let appended = marks.appended.unwrap_or(end);
-        let (synced, apply_time_before) = marks.synced.unwrap_or((end, apply_time));
+        let append = marks.appended.unwrap_or((end, apply_time));
+        let appended = append.0;
+        let (synced, apply_time_before) = match (marks.synced, marks.applied) {
+            (Some(sync), _) if sync.0 <= end => sync,
+            (_, Some(_)) => append,
+            (_, None) => (end, apply_time),
+        };
         let applying = apply_time.saturating_sub(apply_time_before).min(end - synced);
         StageEnds {
             queue: marks.forwarded.map_or(appended, |forwarded| forwarded.min(appended)),
@@ -134,6 +142,19 @@ mod tests {
             apply: at(71),
         };
         assert_eq!(progress.stage_ends(), expected);
+    }
+
+    #[test]
+    fn a_batch_that_is_applied_first_has_not_waited_for_the_sync() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let progress = Progress::new(Arc::default());
+        progress.appended(at(1));
+        progress.applied(at(5));
+        let before_sync = progress.stage_ends();
+        progress.synced(at(200));
+        assert_eq!(progress.stage_ends(), before_sync);
+        assert_eq!((before_sync.sync, before_sync.quorum), (at(1), at(5)));
     }
 
     #[test]

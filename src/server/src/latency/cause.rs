@@ -16,6 +16,8 @@ use super::steps::{Step, Steps, Time};
 pub const STARVED_PERCENT: u32 = 50;
 /// A write may wait for a sync or a round trip in the queue, then for the one in progress, and then for its own.
 const WAITS_PER_WRITE: u32 = 3;
+/// During a sync of this length, a member may use up its memory for entries. It then gets and applies no more.
+const BACKLOG_SYNC: Duration = Duration::from_secs(5);
 /// A suspect must explain this fraction of the time in consensus.
 const SUSPECT_DIVISOR: u32 = 4;
 
@@ -193,8 +195,9 @@ fn blame_in_consensus(facts: &Facts, evidence: &Evidence) -> Suspect {
         }
     }
     let own = evidence.roster.own;
-    // A write is applied only after its sync, so its time in apply has another cause.
-    let behind_sync = if facts.is_read {
+    let behind_sync = if evidence.sync_longest >= BACKLOG_SYNC {
+        total
+    } else if facts.is_read {
         steps.get(Step::Apply)
     } else {
         steps.sum(&[Step::Queue, Step::Sync])
@@ -249,7 +252,10 @@ fn needed_peers(facts: &Facts, evidence: &Evidence, remote: Duration) -> impl It
     let mut by_delay: Vec<_> = evidence.peers.iter().map(suspect).collect();
     by_delay.sort_by_key(|(delay, _)| *delay);
     let own_votes = usize::from(!evidence.roster.is_learner);
-    let needed = (evidence.peers.len() + own_votes) / 2 + 1 - own_votes;
+    let quorum = (evidence.peers.len() + own_votes) / 2 + 1;
+    // A write that has not waited for this member's slow disk was committed by the others alone.
+    let is_overtaken = !facts.is_read && facts.steps.get(Step::Sync).is_zero() && !evidence.sync_longest.is_zero();
+    let needed = if is_overtaken { quorum } else { quorum - own_votes };
     let last_needed = needed.checked_sub(1).and_then(|last| by_delay.get(last)).copied();
     // The followers commit an entry without the leader's disk.
     let leader = evidence.peers.iter().find(|peer| evidence.leader == Some(peer.id));

@@ -25,6 +25,8 @@ pub(super) struct Committer {
     pub options: Options,
     /// Files that a defragmentation has replaced, and that had readers at that time.
     pub replaced: Vec<(Arc<InUse>, Database)>,
+    /// See [`SLOW_COMMIT`].
+    pub was_slow: bool,
 }
 
 enum Work {
@@ -38,6 +40,11 @@ enum Work {
 
 /// Interval of attempts to restore the reserve of a full disk.
 const SPACE_RETRY: Duration = Duration::from_secs(1);
+
+/// A commit that takes this long has mostly waited for its syncs. The next one may be [`SLOW_COMMIT_FACTOR`] times as
+/// large, because the number of syncs would otherwise limit the rate of writes.
+const SLOW_COMMIT: Duration = Duration::from_millis(150);
+const SLOW_COMMIT_FACTOR: usize = 8;
 
 impl Committer {
     /// Works until the backend is stopped or fails.
@@ -67,7 +74,7 @@ impl Committer {
             if control.failed.is_some() {
                 return false;
             }
-            let is_due = !control.queue.is_empty();
+            let is_due = !control.queue.is_empty() && !control.awaits_log();
             self.pick(&mut control, is_due, self.shared.is_full())
         };
         match work {
@@ -150,7 +157,7 @@ impl Committer {
     }
 
     fn commit_due(&self, control: &Control) -> Option<Instant> {
-        let oldest = control.oldest?;
+        let oldest = control.oldest.filter(|_| !control.awaits_log())?;
         let at_once =
             control.stop.is_some() || control.flush_to > control.durable || self.options.fills_commit(control);
         Some(if at_once {
@@ -160,17 +167,24 @@ impl Committer {
         })
     }
 
-    /// Takes changes from the queue for one commit: at least one, and together at most a full commit.
+    /// Takes changes from the queue for one commit: at least one, and together at most a full commit. It leaves those
+    /// that wait for the log.
     fn take(&self, control: &mut Control) -> Vec<Queued> {
+        let factor = if self.was_slow { SLOW_COMMIT_FACTOR } else { 1 };
+        let share_max = self.options.full_commit(control).saturating_mul(factor);
         let mut share = 0;
         let mut count = 0;
-        for change in &control.queue {
+        for change in control
+            .queue
+            .iter()
+            .take_while(|change| control.may_commit(change.applied))
+        {
             share += change.cost.share;
             #[cfg(feature = "planted")]
             if count > 0 && crate::planted_bugs::is(crate::planted_bugs::Bug::AppliedOutsideCommit) {
                 break;
             }
-            if count > 0 && share > self.options.full_commit(control) {
+            if count > 0 && share > share_max {
                 break;
             }
             count += 1;
@@ -207,10 +221,15 @@ impl Committer {
             control.applied_before = metadata.applied_before;
         }
         self.shared.progress.notify_all();
+        let took = started.elapsed();
+        // A fast disk needs as long for a commit of that larger size, and would never return to small ones.
+        let is_enlarged = total(|cost| cost.share) > self.options.commit_bytes.saturating_mul(SLOW_COMMIT_FACTOR / 2);
+        let slow = if is_enlarged { 2 * SLOW_COMMIT } else { SLOW_COMMIT };
+        self.was_slow = took >= slow;
         self.options.observer.committed(CommitStats {
             changes: batch.len(),
             bytes,
-            took: started.elapsed(),
+            took,
         });
         drop(batch);
         self.shared.pending.prune();

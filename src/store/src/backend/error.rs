@@ -47,6 +47,9 @@ pub enum Error {
     },
     #[error("no space left for the backend file; commits continue when the disk has space again")]
     DiskFull,
+    /// The log has failed. A backend without a thread also returns this where it would have to wait for the log.
+    #[error("the log has not synced the last entries, so the backend does not commit them")]
+    AheadOfLog,
     /// The current file has priority on a full disk.
     #[error("not enough disk space for a second copy of the backend file; nothing was changed")]
     NoSpaceForCopy,
@@ -74,6 +77,7 @@ impl Error {
             | Self::Format { .. }
             | Self::Database { .. }
             | Self::DiskFull
+            | Self::AheadOfLog
             | Self::NoSpaceForCopy
             | Self::Replaced
             | Self::Image { .. }

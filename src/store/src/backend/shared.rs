@@ -17,6 +17,7 @@ use super::disk::WaitingDisk;
 use super::error::Error;
 use super::pending::{Chunk, Pending};
 use super::snapshot_export::Image;
+use super::synced_log::SyncedLog;
 use super::view::Published;
 use crate::simulation_hooks::OnWork;
 
@@ -83,6 +84,7 @@ pub(super) struct Control {
     pub flush_to: u64,
     pub applied: Applied,
     pub applied_before: Applied,
+    pub log: SyncedLog,
     pub prune: bool,
     /// The first failed read of the file. redb serves nothing after an I/O error, so this ends the backend.
     pub read_failure: Option<Error>,
@@ -154,6 +156,18 @@ impl Shared {
 }
 
 impl Control {
+    /// Whether the changes of an entry may be committed. The log need not have an entry that the file has already,
+    /// which is the case after a snapshot.
+    pub fn may_commit(&self, entry: Applied) -> bool {
+        self.log.has(entry.index) || entry.index <= self.applied.index
+    }
+
+    /// Whether the oldest queued change waits for the log.
+    pub fn awaits_log(&self) -> bool {
+        let oldest = self.queue.front();
+        oldest.is_some_and(|change| !self.may_commit(change.applied))
+    }
+
     /// Fails if no more changes are accepted or committed, and says why.
     pub fn refusal(&self) -> Result<(), Error> {
         if self.role == Role::Retired {

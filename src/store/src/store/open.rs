@@ -49,6 +49,7 @@ impl Store {
             options,
             on_work,
             new_file: NewFileState::default(),
+            synced_log: Default::default(),
         });
         let applier = Applier::new(root.clone(), restored, sink)?;
         Ok((Store { root }, applier))
