@@ -3,9 +3,9 @@
 //!
 //! ```text
 //!  propose ─► batches ─► openraft ─► log store ─► wal (one fdatasync a batch)
-//!                            │                      │ flushed
+//!                            │ committed            │ flushed
 //!                            ▼                      ▼
-//!   outcomes ◄─ proposer ◄─ state machine ◄─── committed
+//!   outcomes ◄─ proposer ◄─ state machine ─────► the store's commit
 //! ```
 //!
 //! The modules form layers. Each imports only modules that are listed below it.
@@ -24,6 +24,7 @@
 //! * [`batch`] — the entry payload, encoded once for log and peers;
 //! * `feature_levels` — the feature level of each member; `log_space` — admission of commands on a full disk;
 //! * `write_throttle` — limits the rate of writes while a snapshot transfer keeps the log from being purged;
+//! * [`priorities`] — which members should lead;
 //! * `vote_latencies` — the measured duration of votes; [`sole_voter`] — whether reads can skip ReadIndex;
 //! * [`founding`] — whether a member without data founds a cluster, joins one, or waits;
 //! * [`leadership`] — the leader, as this member knows it;
@@ -44,6 +45,7 @@ pub mod node;
 pub mod observer;
 pub mod offline;
 pub mod peer;
+pub mod priorities;
 pub mod proposer;
 pub mod read_index;
 pub mod runtime;

@@ -6,10 +6,11 @@
 //! * [`stop_order`] — lets voters stop one after another;
 //! * [`peer_requests`] — handles peers' requests; [`append_entries`] — the leader's appends and heartbeats;
 //! * [`install_snapshot`] — hands a received snapshot to openraft;
-//! * [`election_timer`] — the election timeout;
+//! * [`election_timer`] — the election timeout; [`leader_exit`] — an earlier election when the leader has exited;
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
 //! * [`leader_transfer`] — transfers leadership; [`disk_stall`] does so when the leader's disk hangs,
-//!   [`unreachable_leader`] when most voters can't connect to the leader;
+//!   [`unreachable_leader`] when most voters can't connect to the leader, [`preferred_leader`] when a voter has a higher
+//!   priority; [`voter_probes`] — the requests by which the last two decide;
 //! * [`quorum_warnings`] — logs when and why no write can commit;
 //! * [`membership`] — makes raft's voters follow the members table; [`follower_progress`] — how far other members' logs
 //!   are;
@@ -29,6 +30,7 @@ mod follower_progress;
 mod hash;
 pub mod inspect;
 mod install_snapshot;
+mod leader_exit;
 mod leader_tracking;
 mod leader_transfer;
 mod leadership_check;
@@ -38,6 +40,7 @@ mod leases;
 mod log_purge;
 mod membership;
 pub mod peer_requests;
+mod preferred_leader;
 mod quorum_warnings;
 pub mod resync;
 mod start;
@@ -45,6 +48,7 @@ mod stop;
 mod stop_order;
 mod unreachable_leader;
 mod v2_ticks;
+mod voter_probes;
 
 use crate::divergence::Contradiction;
 use crate::feature_levels::Levels;
@@ -55,8 +59,10 @@ use crate::log_store::{Flushed, LogStore, VotedTerm};
 use crate::observer::Observer;
 use crate::peer::Network;
 use crate::peer::clocks::Clocks;
+use crate::peer::exits::PeerExits;
 use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::purge_holds::PurgeHolds;
+use crate::priorities::Priorities;
 use crate::proposer::{ProposeError, Proposed, Proposer};
 use crate::read_index::Barrier;
 use crate::runtime::watch;
@@ -70,8 +76,9 @@ use quorate_store::Reservation;
 use quorate_store::Store;
 use quorate_store::command::{Command, Outcome, Principal};
 use quorate_types::MemberId;
+use quorate_types::proto::quorate::peer::ReachResponse;
 use quorate_wal::Wal;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -125,6 +132,10 @@ pub struct Options {
     pub network: Arc<dyn Network>,
     /// Shared with `network`, which notes the members that it reaches.
     pub seen: SeenIncarnations,
+    /// Shared with `network`, which reports the peers that seem to have exited.
+    pub exits: PeerExits,
+    /// This member's priority for leadership. `network` says it in each hello.
+    pub priority: u32,
     /// Measures the deadlines of leases.
     pub clock: Arc<dyn Clock>,
     /// Lets the leader tell the age of a forwarded batch. Its [`Clocks::proposal_ttl`] is the longest time that a
@@ -132,10 +143,12 @@ pub struct Options {
     pub clocks: Arc<Clocks>,
     /// Maximum bytes of commands that wait to be proposed.
     pub queued_bytes: usize,
+    /// Maximum bytes of entries that a leader has appended and not synced.
+    pub unsynced_bytes: usize,
     /// The feature level of the commands that this member can apply. Tests set it lower, to play an older member.
     pub level: u32,
-    /// Entries are read from the log in pieces of about this many bytes. Up to 16 pieces are in flight to each follower
-    /// that is behind.
+    /// Entries are read from the log in pieces of about this many bytes. The appends in flight to a follower have at
+    /// most the size of 16 pieces.
     pub read_bytes: usize,
 }
 
@@ -167,6 +180,10 @@ pub(crate) struct Shared {
     pub timings: Arc<ElectionTimings>,
     pub flushed: Flushed,
     pub seen: SeenIncarnations,
+    exits: PeerExits,
+    /// The last term whose leader's lease `leader_exit` has ended.
+    ended_lease_term: AtomicU64,
+    priorities: Arc<Priorities>,
     /// Locked while a hash of all data is computed for a peer, so that only one is computed at a time.
     pub hashing: Arc<tokio::sync::Mutex<()>>,
     pub inspector: std::sync::OnceLock<inspect::Inspector>,
@@ -180,6 +197,8 @@ pub(crate) struct Shared {
     pub quarantined: AtomicBool,
     /// The last message from a leader.
     pub last_contact: Mutex<Option<LastLeaderContact>>,
+    /// The voters' responses to this leader's last probe.
+    probed: Mutex<BTreeMap<u64, ReachResponse>>,
     last_transfer: Mutex<Option<leader_transfer::Transfer>>,
     applied: watch::Receiver<u64>,
     election_timeout: Duration,

@@ -8,7 +8,8 @@
 //!
 //! * [`Network`] — the transport: sends requests to peers and returns their responses;
 //! * [`message`] — converts openraft's types to messages and back;
-//! * [`network`] — sends openraft's requests;
+//! * [`network`] — sends openraft's requests; `append_window` limits the appends in flight;
+//! * [`exits`] — the peers whose processes seem to have ended;
 //! * [`clocks`] — readings of other members' clocks, so that a leader can tell how old a batch is;
 //! * [`incarnations`] — the data directories of members that have not published theirs yet;
 //! * [`Backlog`] — the entries that pile up during a snapshot transfer;
@@ -18,8 +19,10 @@
 //! Invariants: the lengths, counts, positions and terms in a peer's message are never trusted. A request without a
 //! response may have been executed.
 
+mod append_window;
 mod backlog;
 pub mod clocks;
+pub mod exits;
 pub mod incarnations;
 pub mod message;
 pub mod network;
@@ -36,6 +39,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+pub use append_window::APPENDS_MAX;
 pub use backlog::Backlog;
 pub use pb::refused::Reason;
 pub use pb::request::Body as Request;

@@ -4,10 +4,14 @@
 //! campaigns again before the votes can have arrived spoils its own chances and those of the others. So the time until
 //! the next campaign depends on measured syncs and responses. With fast disks and links, that adds next to nothing.
 
+use crate::priorities::Rank;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// An older sync says nothing about the disk of an idle member.
+const RECENT: Duration = Duration::from_secs(10);
 
 /// Shared by the log, the network and the task that decides about the next campaign.
 #[derive(Default)]
@@ -21,15 +25,19 @@ struct Measurements {
     voted: Option<Instant>,
     /// A vote is being synced.
     is_voting: bool,
+    /// This member has begun to vote since its last campaign began.
+    has_voted_since_campaign: bool,
     /// Duration of the last sync of the log.
     sync: Duration,
+    synced_at: Option<Instant>,
     /// How long each member took for its last response to a vote request or a heartbeat.
     latencies: BTreeMap<u64, Duration>,
     /// For each member that has voted for this one: the term of the vote, and the index up to which it had this
     /// member's log.
     logs: BTreeMap<u64, (u64, u64)>,
-    /// The first pre-vote that this member has granted since its last campaign began: when, and to which candidate.
-    pre_vote_granted: Option<(Instant, u64)>,
+    /// The pre-votes that this member has granted since its last campaign began: the time of the first one, and the
+    /// greatest rank of their candidates.
+    pre_vote_granted: Option<(Instant, Rank)>,
     /// Voters that could not be asked for their vote and have not responded since.
     unreachable: BTreeSet<u64>,
 }
@@ -37,7 +45,9 @@ struct Measurements {
 impl ElectionTimings {
     /// A vote is being written.
     pub(crate) fn vote_started(&self) {
-        self.0.lock().is_voting = true;
+        let mut measured = self.0.lock();
+        measured.is_voting = true;
+        measured.has_voted_since_campaign = true;
     }
 
     pub(crate) fn vote_synced(&self) {
@@ -47,7 +57,16 @@ impl ElectionTimings {
     }
 
     pub(crate) fn record_sync(&self, took: Duration) {
-        self.0.lock().sync = took;
+        let mut measured = self.0.lock();
+        measured.sync = took;
+        measured.synced_at = Some(Instant::now());
+    }
+
+    /// The duration of the last sync; zero if that was long ago.
+    pub(crate) fn recent_sync(&self) -> Duration {
+        let measured = self.0.lock();
+        let is_recent = measured.synced_at.is_some_and(|at| at.elapsed() < RECENT);
+        if is_recent { measured.sync } else { Duration::ZERO }
     }
 
     pub(crate) fn record_latency(&self, member: u64, took: Duration) {
@@ -84,11 +103,15 @@ impl ElectionTimings {
     }
 
     /// Records that this member has granted `candidate` a pre-vote.
-    pub(crate) fn record_pre_vote(&self, candidate: u64) {
-        self.0
-            .lock()
-            .pre_vote_granted
-            .get_or_insert((Instant::now(), candidate));
+    pub(crate) fn record_pre_vote(&self, candidate: Rank) {
+        let mut measured = self.0.lock();
+        let (_, greatest) = measured.pre_vote_granted.get_or_insert((Instant::now(), candidate));
+        *greatest = candidate.max(*greatest);
+    }
+
+    /// Forgets the pre-votes of earlier elections.
+    pub(crate) fn forget_pre_votes(&self) {
+        self.0.lock().pre_vote_granted = None;
     }
 
     /// Records that this member begins a campaign.
@@ -96,15 +119,22 @@ impl ElectionTimings {
         let mut measured = self.0.lock();
         measured.campaigned_at = Some(Instant::now());
         measured.pre_vote_granted = None;
+        measured.has_voted_since_campaign = false;
     }
 
-    /// Whether this member, `member`, gives up its campaign in favour of a candidate with a higher id. Two members that
-    /// ask each other at the same time would both grant the pre-vote, and then each would vote for itself.
-    pub(crate) fn should_yield(&self, member: u64) -> bool {
+    /// Whether a vote has overtaken the last campaign. Its pre-vote would be for the term after that vote, and could
+    /// depose the winner at once.
+    pub(crate) fn has_voted_since_campaign(&self) -> bool {
+        self.0.lock().has_voted_since_campaign
+    }
+
+    /// Whether this member gives up its campaign in favour of a candidate with a greater rank. Two members that ask each
+    /// other at the same time would both grant the pre-vote, and then each would vote for itself.
+    pub(crate) fn should_yield(&self, own: Rank) -> bool {
         self.0
             .lock()
             .pre_vote_granted
-            .is_some_and(|(_, candidate)| candidate > member)
+            .is_some_and(|(_, candidate)| candidate > own)
     }
 
     /// The earliest time at which `member`, one of `voters`, may campaign again, because an election may be in
@@ -139,6 +169,10 @@ mod tests {
 
     const MARGIN: Duration = Duration::from_millis(400);
     const SYNC: Duration = Duration::from_millis(700);
+
+    fn rank(member: u64) -> Rank {
+        Rank { priority: 1, member }
+    }
 
     fn voters() -> BTreeSet<u64> {
         (1..=5).collect()
@@ -182,10 +216,10 @@ mod tests {
     async fn a_granted_pre_vote_delays_once() {
         let timings = ElectionTimings::default();
         timings.record_sync(SYNC);
-        timings.record_pre_vote(2);
+        timings.record_pre_vote(rank(2));
         let until = Some(Instant::now() + 2 * SYNC);
         tokio::time::sleep(SYNC).await;
-        timings.record_pre_vote(3);
+        timings.record_pre_vote(rank(3));
         assert_eq!(timings.next_campaign_at(1, &voters(), MARGIN), until);
         timings.campaign_started();
         let next = Some(Instant::now() + SYNC + MARGIN);
@@ -195,9 +229,11 @@ mod tests {
     #[test]
     fn the_lower_of_two_simultaneous_candidates_yields() {
         let timings = ElectionTimings::default();
-        assert!(!timings.should_yield(2));
-        timings.record_pre_vote(3);
-        assert!(timings.should_yield(2));
-        assert!(!timings.should_yield(4));
+        assert!(!timings.should_yield(rank(2)));
+        timings.record_pre_vote(rank(1));
+        timings.record_pre_vote(rank(3));
+        assert!(timings.should_yield(rank(2)));
+        assert!(!timings.should_yield(rank(4)));
+        assert!(!timings.should_yield(Rank { priority: 2, member: 2 }));
     }
 }

@@ -12,6 +12,7 @@
 //! * [`send_snapshot`], [`receive_snapshot`] — transfer of a snapshot; `snapshot_slot` — one at a time;
 //!   `transfer_priority` — what it may take from the clients;
 //! * `serve` — an incoming connection; `responder` — one stream of it; [`incoming_state`] — their shared state;
+//!   `incoming_streams` — which peers have one open;
 //! * [`reverse_requests`], `reverse_streams` — requests on connections that the responding member opened;
 //! * [`local_member`] — the ids that this member sends in its hello;
 //! * `protocol` — paths and headers of the calls; [`frames`] — messages on an HTTP/2 stream.
@@ -20,6 +21,7 @@ pub mod dial;
 pub mod frames;
 pub mod handshake;
 pub mod incoming_state;
+mod incoming_streams;
 pub mod link;
 pub mod local_member;
 mod outgoing_connection;

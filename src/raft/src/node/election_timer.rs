@@ -7,6 +7,11 @@
 //!   a vote given or requested ── measured time of an election, plus 3/8 to 5/8 of a timeout ──► the next campaign
 //! ```
 //!
+//! A voter waits another quarter of a timeout if one with a higher priority can campaign. [`leader_exit`] campaigns
+//! earlier if the leader's process has ended.
+//!
+//! [`leader_exit`]: super::leader_exit
+//!
 //! A campaign begins with a pre-vote: this member asks the others whether they would vote for it. While they have
 //! contact with a leader they refuse, and no term changes.
 
@@ -78,14 +83,19 @@ impl Shared {
             // No other member can lead.
             return over;
         }
-        let last_contact = self
-            .last_contact
-            .lock()
-            .map(|last_contact| last_contact.at + self.election_timeout + jitter);
-        last_contact.max(over)
+        let Some(contact) = *self.last_contact.lock() else {
+            return over;
+        };
+        let goes_first = |id: &u64| *id != contact.leader && self.priorities.is_preferred(*id);
+        let precedence = if voters.iter().any(goes_first) {
+            self.election_timeout / 4
+        } else {
+            Duration::ZERO
+        };
+        Some(contact.at + self.election_timeout + precedence + jitter).max(over)
     }
 
-    async fn campaign(&self, pre_vote: bool) -> Result<(), Fatal<TypeConfig>> {
+    pub(super) async fn campaign(&self, pre_vote: bool) -> Result<(), Fatal<TypeConfig>> {
         self.timings.campaign_started();
         #[cfg(feature = "planted")]
         let pre_vote = pre_vote && !planted_bugs::is(Bug::NoPreVote);

@@ -149,7 +149,7 @@ impl Shared {
         }
     }
 
-    fn contact_timeout(&self) -> Duration {
+    pub(super) fn contact_timeout(&self) -> Duration {
         self.election_timeout * LOST_PERCENT / 100
     }
 

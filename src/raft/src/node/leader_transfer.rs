@@ -7,8 +7,9 @@
 use super::{Node, Shared};
 use crate::handle::read_state;
 use crate::leadership::LeadershipWatch;
-use crate::types::Vote;
+use crate::types::{TypeConfig, Vote};
 use openraft::async_runtime::WatchReceiver;
+use openraft::error::Fatal;
 use openraft::raft::VoteRequest;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,6 +22,9 @@ const TARGET_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How often the target's progress is checked while it catches up.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A target that lacks at most this many committed entries keeps up, because those may be in flight.
+const LAG_MAX: u64 = 16;
 
 /// Why leadership was not transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -104,8 +108,7 @@ impl Shared {
         metrics.membership_config.voter_ids().collect()
     }
 
-    /// Tries the candidates, the one with the longest log first, until this member no longer leads. Returns the new
-    /// leader if it is known.
+    /// Tries the candidates until this member no longer leads. Returns the new leader if it is known.
     ///
     /// Writes wait only while a candidate is being tried. When no candidate can be tried, they are proposed as usual.
     /// The caller must call [`Proposer::set_paused`](crate::proposer::Proposer::set_paused) with `false` afterwards,
@@ -115,14 +118,12 @@ impl Shared {
         let mut tried = BTreeSet::new();
         loop {
             let connected = self.network.connected(Duration::ZERO);
-            let best = candidates
-                .iter()
-                .copied()
-                .filter(|id| {
-                    !tried.contains(id) && connected.contains(id) && self.has_responded(*id, self.election_timeout)
-                })
-                .max_by_key(|id| self.matched(*id));
-            let Some(target) = best else {
+            let mut untried = candidates.to_vec();
+            untried.retain(|id| {
+                !tried.contains(id) && connected.contains(id) && self.has_responded(*id, self.election_timeout)
+            });
+            untried.sort_by_cached_key(|id| self.preference(*id));
+            let Some(target) = untried.pop() else {
                 // No candidate is left to try: start over, because some may be reachable again.
                 tried.clear();
                 self.proposer.set_paused(false);
@@ -135,16 +136,10 @@ impl Shared {
             tried.insert(target);
             self.proposer.set_paused(true);
             let target_timeout = TARGET_TIMEOUT + self.timings.takeover_time(target);
-            let begun = Instant::now();
-            while self.last_log().is_some_and(|last| self.matched(target) < last) && begun.elapsed() < target_timeout {
-                sleep(POLL_INTERVAL).await;
+            if !self.wait_for_whole_log(target, target_timeout).await && !untried.is_empty() {
+                continue;
             }
-            info!(target = format_args!("{target:x}"), "transferring leadership");
-            let term = leadership.borrow().term;
-            *self.last_transfer.lock() = Some(Transfer { term, target });
-            if self.raft.trigger().transfer_leader(target).await.is_err() {
-                return None;
-            }
+            self.begin_transfer(target).await.ok()?;
             if let Ok(leader) = timeout(
                 target_timeout,
                 wait_for_other_leader(&mut leadership, self.identity.member),
@@ -154,6 +149,49 @@ impl Shared {
                 return leader;
             }
         }
+    }
+
+    /// Orders the targets of a transfer: fit ones first, by priority among those that keep up, and then by the length of
+    /// their logs.
+    fn preference(&self, target: u64) -> (bool, Option<u32>, u64) {
+        let matched = self.matched(target);
+        let keeps_up = matched + LAG_MAX >= self.cluster_committed();
+        let priority = keeps_up.then(|| self.priorities.rank_of(target).priority);
+        (self.is_fit(target), priority, matched)
+    }
+
+    /// Makes one attempt at a transfer that is not needed, and returns whether another member leads afterwards. Gives up
+    /// after a short pause of the writes if the target has not synced the whole log by then.
+    pub(super) async fn transfer_if_caught_up(&self, target: u64) -> bool {
+        let mut leadership = self.view.leadership.subscribe();
+        self.proposer.set_paused(true);
+        let limit = self.election_timeout / 2 + self.timings.takeover_time(target);
+        let is_begun = self.wait_for_whole_log(target, limit).await && self.begin_transfer(target).await.is_ok();
+        let elsewhere = wait_for_other_leader(&mut leadership, self.identity.member);
+        let is_done = is_begun && timeout(self.election_timeout + limit, elsewhere).await.is_ok();
+        self.proposer.set_paused(false);
+        is_done
+    }
+
+    /// Returns false if `target` lacks entries after `limit`, or if this member no longer leads.
+    async fn wait_for_whole_log(&self, target: u64, limit: Duration) -> bool {
+        let begun = Instant::now();
+        loop {
+            // Batches that were handed over before the pause may not be in the log yet, so sleep first.
+            sleep(POLL_INTERVAL).await;
+            match self.last_log() {
+                Some(last) if self.matched(target) >= last => return true,
+                Some(_) if begun.elapsed() < limit => {}
+                _ => return false,
+            }
+        }
+    }
+
+    async fn begin_transfer(&self, target: u64) -> Result<(), Fatal<TypeConfig>> {
+        info!(target = format_args!("{target:x}"), "transferring leadership");
+        let term = self.view.leadership.borrow().term;
+        *self.last_transfer.lock() = Some(Transfer { term, target });
+        self.raft.trigger().transfer_leader(target).await
     }
 
     /// Ends this leader's term if it has begun a transfer and is the only voter. That happens when the target's removal

@@ -62,7 +62,9 @@ impl Service {
     /// Whether the sender of this hello may talk to this member. Checked first on every link, and again for every
     /// request, because members can be removed meanwhile.
     pub fn admit(&self, hello: &pb::Hello) -> Result<(), Refusal> {
-        self.check_sender(hello, false)
+        self.check_sender(hello, false)?;
+        self.shared.priorities.report(hello.from, hello.priority);
+        Ok(())
     }
 
     /// `is_request`: the sender has continued after the welcome, so its data directory counts from now on. A hello
@@ -197,10 +199,8 @@ impl Service {
             Request::PreVote(request) => {
                 let request = message::get_vote_request(request).map_err(|error| malformed(&error))?;
                 check_candidate(from, &request.vote)?;
-                let response = raft.pre_vote(request).await.map_err(ended)?;
-                if response.vote_granted {
-                    self.shared.timings.record_pre_vote(from.from);
-                }
+                let response = self.shared.pre_vote(from.from, request).await;
+                let response = response.map_err(|_| refusal(Reason::NotReady, "consensus has ended here"))?;
                 Response::PreVote(message::put_vote_response(&response))
             }
             Request::Transfer(request) => {

@@ -2,8 +2,8 @@
 
 use super::leader_tracking::{self, wait_for_exit};
 use super::{
-    LeaderView, Node, NodeIdentity, Options, Shared, disk_stall, election_timer, lease_checkpoints, lease_expiry,
-    log_purge, membership, quorum_warnings, unreachable_leader, v2_ticks,
+    LeaderView, Node, NodeIdentity, Options, Shared, disk_stall, election_timer, leader_exit, lease_checkpoints,
+    lease_expiry, log_purge, membership, quorum_warnings, v2_ticks, voter_probes,
 };
 use crate::divergence::OwnLog;
 use crate::feature_levels::Levels;
@@ -11,9 +11,11 @@ use crate::lessor::{CHECKPOINT_PERIOD, Lessor, Monotonic};
 use crate::log_space::LogSpace;
 use crate::log_store::{self, LogStore};
 use crate::peer::NoPeers;
+use crate::peer::exits::PeerExits;
 use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::network::Peers;
 use crate::peer::purge_holds::PurgeHolds;
+use crate::priorities::{DEFAULT_PRIORITY, Priorities};
 use crate::proposer::{self, Proposer, ProposerId};
 use crate::read_index::{self, Barrier};
 use crate::runtime::{self, watch};
@@ -117,9 +119,12 @@ impl Options {
             on_diverged: Arc::new(|_| {}),
             network: Arc::new(NoPeers),
             seen: SeenIncarnations::default(),
+            exits: PeerExits::default(),
+            priority: DEFAULT_PRIORITY,
             clock: Arc::new(Monotonic::default()),
             clocks: Arc::default(),
             queued_bytes: proposer::QUEUED_BYTES,
+            unsynced_bytes: proposer::QUEUED_BYTES,
             level: LEVEL_MAX,
             read_bytes: log_store::READ_BYTES,
         }
@@ -162,7 +167,7 @@ impl Node {
         let levels = Arc::new(Levels::new(store.clone(), options.level));
         let proposer = Arc::new(Proposer::new(
             id,
-            LogSpace::of(wal.clone()),
+            LogSpace::of(wal.clone(), options.unsynced_bytes),
             options.clocks.clone(),
             v2_clock.clone(),
             options.queued_bytes,
@@ -175,6 +180,8 @@ impl Node {
         let log = LogStore::new(wal.clone())
             .with_read_bytes(options.read_bytes)
             .with_proposer(proposer.clone());
+        log.flushed().limit_commits_of(store.clone());
+        let priorities = Arc::new(Priorities::new(member, options.priority));
         let found = log.vote().map_err(StartError::raft)?;
         let barrier = Arc::new(Barrier::new(log.sole_voter(), options.clocks.proposal_ttl()));
         let listeners = Listeners {
@@ -185,7 +192,6 @@ impl Node {
             observer: options.observer.clone(),
             applied: applied_tx,
             members_changed: members_changed.clone(),
-            flushed: log.flushed(),
         };
         let mut machine = StateMachine::new(applier, store.clone(), listeners);
         machine.replay(log.clone()).await.map_err(StartError::raft)?;
@@ -194,7 +200,7 @@ impl Node {
         let peers = Peers {
             network: network.clone(),
             holds: holds.clone(),
-            member,
+            priorities: priorities.clone(),
             timings: log.timings(),
             log: log.clone(),
             levels: levels.clone(),
@@ -227,6 +233,9 @@ impl Node {
             timings: log.timings(),
             flushed: log.flushed(),
             seen: options.seen,
+            exits: options.exits,
+            ended_lease_term: Default::default(),
+            priorities,
             hashing: Arc::default(),
             inspector: Default::default(),
             holds: holds.clone(),
@@ -244,6 +253,7 @@ impl Node {
             request_gate: RwLock::default(),
             committed_at_start,
             installing: Default::default(),
+            probed: Default::default(),
             last_transfer: Default::default(),
             on_removed: options.on_removed,
             on_diverged: options.on_diverged,
@@ -278,12 +288,9 @@ impl Node {
         )));
         tasks.push(runtime::spawn(membership::run(shared.clone())));
         tasks.push(runtime::spawn(shared.clone().watch_removal()));
-        tasks.push(runtime::spawn(disk_stall::run(
-            shared.clone(),
-            log.clone(),
-            options.heartbeat,
-        )));
-        tasks.push(runtime::spawn(unreachable_leader::run(shared.clone())));
+        tasks.push(runtime::spawn(disk_stall::run(shared.clone(), options.heartbeat)));
+        tasks.push(runtime::spawn(leader_exit::run(shared.clone())));
+        tasks.push(runtime::spawn(voter_probes::run(shared.clone())));
         tasks.push(runtime::spawn(quorum_warnings::run(
             shared.clone(),
             lease(options.election_timeout),
@@ -339,7 +346,7 @@ impl Shared {
 /// that has had no response from a quorum for this long takes no more writes. A heartbeat is sent only when the
 /// previous one is acknowledged, so two round trips and a heartbeat interval must fit in. The lease is shorter than an
 /// election timeout, so that the others may already vote for the first follower that campaigns (see `election_timer`).
-fn lease(election_timeout: Duration) -> Duration {
+pub(super) fn lease(election_timeout: Duration) -> Duration {
     election_timeout * 15 / 16
 }
 

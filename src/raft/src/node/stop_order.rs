@@ -44,6 +44,8 @@ struct VoterStates {
     voters: BTreeSet<u64>,
     /// Voters that the leader reaches, itself included.
     connected: BTreeSet<u64>,
+    /// Voters whose disks hang. They respond, but commit nothing.
+    hanging: BTreeSet<u64>,
     /// Voters that have requested to stop, granted or not, and those that have left.
     stopping: BTreeSet<u64>,
     granted: BTreeSet<u64>,
@@ -57,7 +59,7 @@ impl VoterStates {
         let here: BTreeSet<u64> = self.voters.intersection(&self.connected).copied().collect();
         let stays = here
             .iter()
-            .filter(|id| **id != member && !self.granted.contains(id))
+            .filter(|id| **id != member && !self.granted.contains(id) && !self.hanging.contains(id))
             .count();
         // If all are stopping, none has to wait for the others. One that has failed is not stopping: it may come back,
         // and then needs the others.
@@ -142,12 +144,20 @@ impl Shared {
 
     fn voter_states(&self, stop_requests: &BTreeMap<u64, StopRequest>) -> VoterStates {
         let granted = stop_requests.iter().filter(|(_, leave)| leave.is_granted);
+        let voters = self.voters();
         VoterStates {
-            voters: self.voters(),
+            hanging: voters.iter().copied().filter(|id| self.has_hanging_disk(*id)).collect(),
+            voters,
             connected: self.connected(),
             stopping: stop_requests.keys().copied().collect(),
             granted: granted.map(|(id, _)| *id).collect(),
         }
+    }
+
+    /// Whether a voter has lately asked this leader whether it may stop.
+    pub(super) fn is_stopping(&self, member: u64) -> bool {
+        let request = self.stop_requests.0.lock().get(&member).copied();
+        request.is_some_and(|request| request.requested_at.elapsed() < REQUEST_TTL)
     }
 
     /// Connected voters that have not requested to stop.
@@ -192,6 +202,7 @@ mod tests {
         VoterStates {
             voters: (1..=voters).collect(),
             connected: set(connected),
+            hanging: BTreeSet::new(),
             stopping: set(stopping),
             granted: set(granted),
         }
@@ -208,6 +219,16 @@ mod tests {
         assert!(!voter_states(2, &[1, 2], &[2], &[]).may_leave(2), "both are needed");
         assert!(voter_states(5, &[1, 2, 3, 4, 5], &[4, 5], &[5]).may_leave(4));
         assert!(!voter_states(5, &[1, 2, 3, 4, 5], &[3, 4, 5], &[4, 5]).may_leave(3));
+    }
+
+    #[test]
+    fn a_voter_whose_disk_hangs_does_not_count() {
+        let states = VoterStates {
+            hanging: [1].into(),
+            ..voter_states(3, &[1, 2, 3], &[], &[])
+        };
+        assert!(!states.may_leave(3));
+        assert!(states.may_leave(1));
     }
 
     #[test]

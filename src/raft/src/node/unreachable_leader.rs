@@ -13,50 +13,37 @@
 //! voter that is connected to a quorum can take over; otherwise as many members would be cut off afterwards.
 
 use super::Shared;
-use crate::peer::{Lane, Request, Response};
-use futures_util::future::join_all;
-use quorate_types::proto::quorate::peer::{Reach, ReachResponse};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use quorate_types::proto::quorate::peer::ReachResponse;
+use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
 /// Pause after a transfer. The same fault may cut off the next leader from other members, and leadership should not
 /// keep moving.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(30);
 
-pub(super) async fn run(shared: Arc<Shared>) {
+/// Returns true if it has tried a transfer.
+pub(super) async fn check(shared: &Shared, cut_off: &mut CutOff, responses: &BTreeMap<u64, ReachResponse>) -> bool {
     let bound = shared.election_timeout;
-    let mut ticks = interval(bound / 2);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut cut_off = CutOff::default();
-    loop {
-        ticks.tick().await;
-        let voters = shared.voters();
-        if !shared.leads() || voters.len() < 2 {
-            cut_off = CutOff::default();
-            continue;
-        }
-        let responses = shared.probe_voters(&voters, bound / 2).await;
-        let candidates = cut_off.candidates(voters.len(), &responses, bound);
-        if candidates.is_empty() || !shared.leads() {
-            continue;
-        }
-        warn!("most voters can't connect to this leader; transferring leadership");
-        let transferred = timeout(bound * 2, shared.transfer_to_one_of(&candidates)).await;
-        shared.proposer.set_paused(false);
-        if transferred.is_err() {
-            error!("most voters can't connect to this leader, and no other voter took over leadership");
-        }
-        cut_off = CutOff::default();
-        sleep(TRANSFER_BACKOFF).await;
+    let candidates = cut_off.candidates(shared.voters().len(), responses, bound);
+    if candidates.is_empty() {
+        return false;
     }
+    warn!("most voters can't connect to this leader; transferring leadership");
+    let transferred = timeout(bound * 2, shared.transfer_to_one_of(&candidates)).await;
+    shared.proposer.set_paused(false);
+    if transferred.is_err() {
+        error!("most voters can't connect to this leader, and no other voter took over leadership");
+    }
+    *cut_off = CutOff::default();
+    sleep(TRANSFER_BACKOFF).await;
+    true
 }
 
 /// Voters that respond to this member but have no connection to it, and since when.
 #[derive(Default)]
-struct CutOff(BTreeMap<u64, Instant>);
+pub(super) struct CutOff(BTreeMap<u64, Instant>);
 
 impl CutOff {
     /// Records the voters' responses. If more than half of all `voters` have been cut off for `bound`, returns those
@@ -80,34 +67,6 @@ impl CutOff {
     }
 }
 
-impl Shared {
-    /// Asks the other voters which connections they have. Those that don't respond in time are left out.
-    async fn probe_voters(&self, voters: &BTreeSet<u64>, limit: Duration) -> BTreeMap<u64, ReachResponse> {
-        let others = voters.iter().copied().filter(|id| *id != self.identity.member);
-        let probes = others.map(|id| {
-            let response = self.network.call(id, Lane::Control, Request::Reach(Reach {}));
-            async move {
-                match timeout(limit, response).await {
-                    Ok(Ok(Ok(Response::Reach(response)))) => Some((id, response)),
-                    _ => None,
-                }
-            }
-        });
-        join_all(probes).await.into_iter().flatten().collect()
-    }
-
-    /// Tells a leader whether this member is connected to it, and to a quorum.
-    pub(crate) fn reach(&self, caller: u64) -> ReachResponse {
-        let mut connected = self.network.connected(Duration::ZERO);
-        connected.insert(self.identity.member);
-        let voters = self.voters();
-        ReachResponse {
-            caller: connected.contains(&caller),
-            quorum: voters.intersection(&connected).count() > voters.len() / 2,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -115,8 +74,12 @@ mod tests {
     const BOUND: Duration = Duration::from_secs(1);
 
     fn responses<const N: usize>(all: [(u64, bool, bool); N]) -> BTreeMap<u64, ReachResponse> {
-        all.map(|(id, caller, quorum)| (id, ReachResponse { caller, quorum }))
-            .into()
+        let response = |caller, quorum| ReachResponse {
+            caller,
+            quorum,
+            ..Default::default()
+        };
+        all.map(|(id, caller, quorum)| (id, response(caller, quorum))).into()
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,13 +1,15 @@
 //! Sends openraft's requests to peers: openraft's network traits, implemented on [`Network`].
 
+use super::append_window::{SentAppend, in_window};
 use super::message::{self, Malformed};
 use super::purge_holds::PurgeHolds;
 use super::slow_followers::{MatchIndex, unless_lagging};
 use super::{Backlog, Lane, Network, PeerError, Reason, Reply, Request, Response};
 use crate::feature_levels::Levels;
 use crate::log_store::LogStore;
+use crate::priorities::Priorities;
 use crate::snapshot::SnapshotData;
-use crate::types::{TypeConfig, Vote, position};
+use crate::types::{Entry, TypeConfig, Vote, position};
 use crate::vote_latencies::ElectionTimings;
 use crate::write_throttle::WriteThrottle;
 use futures_util::{Stream, StreamExt};
@@ -19,15 +21,15 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{AnyError, EmptyNode, OptionalSend};
+use openraft::{AnyError, EmptyNode, EntryPayload, OptionalSend};
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::info;
 
-/// Append requests in flight to one follower at most. Each has about 1 MiB of entries at most.
-const PIPELINE: usize = 16;
+/// The appends in flight to one follower have at most the size of this many reads of the log.
+const WINDOW_READS: usize = 16;
 
 /// Pause after a failed request. It is short, so that a peer that comes back gets its entries soon.
 const BACKOFF: Duration = Duration::from_millis(50);
@@ -36,8 +38,7 @@ const BACKOFF: Duration = Duration::from_millis(50);
 pub struct Peers {
     pub network: Arc<dyn Network>,
     pub holds: PurgeHolds,
-    /// The id of this member.
-    pub(crate) member: u64,
+    pub(crate) priorities: Arc<Priorities>,
     pub(crate) timings: Arc<ElectionTimings>,
     pub(crate) log: LogStore,
     pub(crate) levels: Arc<Levels>,
@@ -48,7 +49,7 @@ pub struct Peers {
 pub struct Peer {
     network: Arc<dyn Network>,
     holds: PurgeHolds,
-    member: u64,
+    priorities: Arc<Priorities>,
     timings: Arc<ElectionTimings>,
     log: LogStore,
     levels: Arc<Levels>,
@@ -76,7 +77,7 @@ impl Peers {
         Peer {
             network: self.network.clone(),
             holds: self.holds.clone(),
-            member: self.member,
+            priorities: self.priorities.clone(),
             timings: self.timings.clone(),
             log: self.log.clone(),
             levels: self.levels.clone(),
@@ -148,6 +149,13 @@ impl SentRange {
     }
 }
 
+fn payload_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => batch.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
 async fn receive(target: u64, reply: Reply) -> Result<Response, PeerError> {
     reply.await.unwrap_or(Err(PeerError::Lost { to: target }))
 }
@@ -215,8 +223,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let purges = self.holds.purges();
         let timed = (self.lane == Lane::Control).then(|| self.timings.clone());
         let network = self.network.clone();
+        let window_bytes = WINDOW_READS * self.log.read_bytes();
         let mut is_first = true;
-        let responses = input
+        let sent = input
             .filter_map(move |request| {
                 // An append without entries only reports a commit, and its response would tell nothing new. The first
                 // request of a stream is different, because openraft may be probing the follower's log with it. If the
@@ -229,6 +238,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 ready(Some(request))
             })
             .map(move |request| {
+                let bytes = request.entries.iter().map(payload_bytes).sum();
                 // Send here, not when the future is first polled, to keep the order.
                 let (sent, reply) = if self.follower_has(&request) {
                     (SentRange::of(&request), None)
@@ -238,7 +248,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 };
                 begun.begin(sent.prev.map(|prev| prev.index));
                 let timed = timed.clone().map(|timings| (timings, Instant::now()));
-                async move {
+                let response = Box::pin(async move {
                     let Some(reply) = reply else {
                         return Ok(Ok(sent.last));
                     };
@@ -251,11 +261,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                         return Err(network_error(&Malformed::Missing("a position to conflict with")));
                     }
                     Ok(response.into_stream_result(sent.prev, sent.last))
-                }
-            })
-            .buffered(PIPELINE);
+                });
+                SentAppend { bytes, response }
+            });
+        let responses = in_window(sent, window_bytes);
         let responses: BoxStream<'s, _> = if is_log {
-            Box::pin(unless_lagging(Box::pin(responses), at, purges, target))
+            Box::pin(unless_lagging(responses, at, purges, target))
         } else {
             Box::pin(responses)
         };
@@ -294,9 +305,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             Response::PreVote(response) => Some(message::get_vote_response(response)),
             _ => None,
         };
+        if self.timings.has_voted_since_campaign() {
+            let voted = AnyError::error("this member has voted meanwhile, and waits for the result of that election");
+            return Err(RPCError::Network(NetworkError::new(&voted)));
+        }
         let request = Request::PreVote(message::put_vote_request(&rpc));
         let response = self.request_vote(request, read).await?;
-        if response.vote_granted && self.timings.should_yield(self.member) {
+        if response.vote_granted && self.timings.should_yield(self.priorities.own_rank()) {
             let other = AnyError::error("this member has granted a pre-vote to another candidate and lets it go first");
             return Err(RPCError::Network(NetworkError::new(&other)));
         }

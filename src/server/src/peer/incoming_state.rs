@@ -1,6 +1,7 @@
 //! The state that all incoming peer connections share, and the check of a peer's hello.
 
 use super::handshake::Handshake;
+use super::incoming_streams::IncomingStreams;
 use super::reverse_streams::Offers;
 use super::snapshot_slot::SnapshotSlot;
 use crate::latency::conditions::Conditions;
@@ -20,6 +21,7 @@ pub struct PeerPort {
     pub(super) conditions: Arc<Conditions>,
     pub(super) receiving: Arc<SnapshotSlot>,
     pub(super) offers: Arc<Offers>,
+    pub(super) streams: Arc<IncomingStreams>,
 }
 
 impl PeerPort {
@@ -31,6 +33,7 @@ impl PeerPort {
             conditions,
             receiving: Arc::default(),
             offers: Arc::default(),
+            streams: Arc::default(),
         }
     }
 

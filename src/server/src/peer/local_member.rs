@@ -4,6 +4,7 @@ use super::handshake::Handshake;
 use super::incoming_state::PeerPort;
 use quorate_raft::peer::PROTOCOL;
 use quorate_raft::peer::clocks::Clocks;
+use quorate_raft::peer::exits::PeerExits;
 use quorate_types::proto::quorate::peer::Hello;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub struct LocalMember {
     pub boot: u64,
     /// The feature level of the commands that this member can apply.
     pub level: u32,
+    /// Its priority for leadership.
+    pub priority: u32,
     pub handshake: Arc<Handshake>,
     pub is_known: IsKnown,
     pub needed_level: NeededLevel,
@@ -31,6 +34,8 @@ pub struct LocalMember {
     pub port: PeerPort,
     /// Receives the clock readings in the peers' responses.
     pub clocks: Arc<Clocks>,
+    /// Receives the peers that seem to have exited.
+    pub exits: PeerExits,
     /// The directories of the store and the log.
     pub directories: Vec<PathBuf>,
 }
@@ -45,6 +50,7 @@ impl LocalMember {
             incarnation: self.incarnation,
             boot: self.boot,
             level: self.level,
+            priority: Some(self.priority),
         }
     }
 }

@@ -9,6 +9,9 @@
 //! Without a connection, calls fail at once with an error that says that nothing was sent. If the connection ends,
 //! pending calls fail with an error that says that their outcome is unknown. A peer that can't be dialled gets requests
 //! on a connection that it opened itself ([`reverse_requests`](super::reverse_requests)).
+//!
+//! A lost connection is dialled again at once, at the same URL. If that URL now refuses, and the peer's own connections
+//! have closed too, the lane reports that the peer has exited.
 
 use super::dial::Dialer;
 use super::local_member::LocalMember;
@@ -21,6 +24,7 @@ use quorate_store::command::FIRST_LEVEL;
 use quorate_types::proto::quorate::peer::{MemberState, Refused, Welcome};
 use quorate_types::{Backoff, Url};
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,11 +105,20 @@ impl Lane {
         // The peer closed the last connection gracefully, as a member does that stops. Failing to reconnect is then
         // expected.
         let mut closed_gracefully = false;
+        // The URL of the last connection. Another URL of the peer may always have refused this member.
+        let mut working_url = None;
         loop {
             let ended = self.session(&mut attempt).await;
-            let was_up = self.up_since.lock().take().is_some();
+            let up_since = self.up_since.lock().take();
+            let was_up = up_since.is_some();
             self.sender.close(ended.to_string());
+            if working_url.is_some() && working_url == self.url(attempt) && self.has_peer_exited(&ended) {
+                self.local.exits.report(self.to);
+            }
             if was_up {
+                working_url = self.url(attempt);
+                // After a timeout, another URL is more likely to work.
+                attempt -= usize::from(!matches!(ended, SessionEnd::TimedOut));
                 backoff.reset();
                 logged.clear();
                 closed_gracefully = matches!(ended, SessionEnd::Closed);
@@ -118,12 +131,27 @@ impl Lane {
                 _ => false,
             };
             self.log_end(&ended, was_up, expected, &mut logged);
+            // A peer that closes each connection at once must not cause a busy loop.
+            if up_since.is_some_and(|since| since.elapsed() > BACKOFF.peek()) {
+                continue;
+            }
             tokio::select! {
                 () = sleep(backoff.next_delay()) => {}
                 // The peer's URLs have changed, so retry at once. The sender is dropped only when this task is aborted.
                 _ = self.urls.changed() => {}
             }
         }
+    }
+
+    fn has_peer_exited(&self, ended: &SessionEnd) -> bool {
+        let is_refused = matches!(ended, SessionEnd::Dial(error) if error.kind() == ErrorKind::ConnectionRefused);
+        is_refused && !self.local.port.streams.has_any_from(self.to)
+    }
+
+    /// The URL that an attempt dials.
+    fn url(&self, attempt: usize) -> Option<Url> {
+        let urls = self.urls.borrow();
+        urls.get(attempt % urls.len().max(1)).cloned()
     }
 
     /// Logs each connection error once, not for every attempt and not for both lanes.
@@ -282,13 +310,9 @@ impl Lane {
     }
 
     async fn dial(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
-        let url = {
-            let urls = self.urls.borrow_and_update();
-            *attempt += 1;
-            urls.get(*attempt % urls.len().max(1))
-                .cloned()
-                .ok_or(SessionEnd::NoUrl)?
-        };
+        self.urls.mark_unchanged();
+        *attempt += 1;
+        let url = self.url(*attempt).ok_or(SessionEnd::NoUrl)?;
         let io = self.dialer.dial_for(&url, Alpn::H2).await?;
         let welcomed = async {
             let (mut session, calls) = Session::open(io, self.session_options()).await?;

@@ -5,6 +5,7 @@
 
 use super::frames::{self, Reader};
 use super::incoming_state::PeerPort;
+use super::incoming_streams::IncomingStream;
 use super::protocol::{NO_RESPONSE, PING_INTERVAL, head, trailers};
 use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};
@@ -12,7 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use prost::Message;
-use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
+use quorate_raft::peer::{APPENDS_MAX, BoxFuture, Reason, Request, Response};
 use quorate_types::proto::quorate::peer as pb;
 use quorate_types::proto::quorate::peer::forward_response::ForwardStatus;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tracing::{debug, warn};
 
 /// Maximum number and total size of the requests of one link that are in progress. Further requests wait in HTTP/2's
 /// flow-control window.
-const REQUESTS_MAX: usize = 256;
+const REQUESTS_MAX: usize = APPENDS_MAX + 256;
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 /// Deferred responses are written once they take this many bytes, or with the next pong.
@@ -57,6 +58,7 @@ pub(super) struct Responder {
     hello: Option<Arc<pb::Hello>>,
     /// The peer's metrics; `None` until its hello was accepted.
     peer: Option<Arc<Peer>>,
+    _counted: Option<IncomingStream>,
     /// Requests in progress, each with the size of its message.
     in_flight: FuturesUnordered<BoxFuture<(usize, pb::Response)>>,
     in_flight_bytes: usize,
@@ -83,6 +85,7 @@ impl Responder {
             responses,
             hello: None,
             peer: None,
+            _counted: None,
             in_flight: FuturesUnordered::new(),
             in_flight_bytes: 0,
             out: BytesMut::new(),
@@ -235,6 +238,7 @@ impl Responder {
         match self.port.admit(&hello, state) {
             Ok(welcome) => {
                 self.peer = Some(self.port.metrics.peer(hello.from));
+                self._counted = Some(self.port.streams.open(hello.from));
                 self.hello = Some(Arc::new(hello));
                 welcome
             }

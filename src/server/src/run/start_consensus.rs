@@ -29,6 +29,7 @@ use quorate_raft::lessor::Monotonic;
 use quorate_raft::log_store::vote_for_self;
 use quorate_raft::node::RaftRuntime;
 use quorate_raft::peer::clocks::Clocks;
+use quorate_raft::peer::exits::PeerExits;
 use quorate_raft::peer::incarnations::SeenIncarnations;
 use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory_plan::Plan;
@@ -219,6 +220,7 @@ impl Starting {
         // A command may take effect only as long as its caller can wait for it.
         let clocks = Arc::new(Clocks::new(identity.boot, config.request_timeout()));
         let seen = SeenIncarnations::default();
+        let exits = PeerExits::default();
         let network = Links::new(
             LocalMember {
                 cluster: identity.cluster.0,
@@ -226,6 +228,7 @@ impl Starting {
                 incarnation: identity.incarnation,
                 boot: identity.boot,
                 level,
+                priority: config.leader_priority,
                 handshake: handshake.clone(),
                 is_known: is_known(store.clone(), seen.clone()),
                 needed_level: {
@@ -234,6 +237,7 @@ impl Starting {
                 },
                 port: self.peers.clone(),
                 clocks: clocks.clone(),
+                exits: exits.clone(),
                 directories: config.wal_dir.iter().chain([&config.data_dir]).cloned().collect(),
             },
             self.dialer.clone(),
@@ -266,11 +270,14 @@ impl Starting {
             },
             network: Arc::new(network),
             seen,
+            exits,
+            priority: config.leader_priority,
             clock: Arc::new(Monotonic::default()),
             clocks,
             // Up to twice the budget of pending writes, because callers that give up return their share while their
             // commands are still queued.
             queued_bytes: QUEUED_BYTES.min(self.plan.writes * 2),
+            unsynced_bytes: self.plan.pending / 2,
             read_bytes: self.plan.entries,
             level,
         }
