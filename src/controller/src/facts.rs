@@ -205,6 +205,8 @@ pub struct Serving {
     /// It knows that its data differ from the majority's, and serves none of them. When the alarm CORRUPT is disarmed,
     /// it takes a copy of the leader's data.
     pub differs: bool,
+    /// It may still apply the entries of the others, but commits none.
+    pub disk_hangs: bool,
 }
 
 /// The members of the cluster.

@@ -133,6 +133,7 @@ pub struct Report {
     pub applied_index: u64,
     pub revision: Option<i64>,
     pub differs: bool,
+    pub disk_hangs: bool,
     pub alarms: Vec<String>,
     pub version: Option<String>,
     /// By listener: `client` and `peer`.

@@ -181,7 +181,8 @@ fn contents(report: &Report) -> Contents {
         },
         state if state == "damaged" || report.last_index.is_some() => Contents::Data {
             id: data_id(cluster, report.lineage.as_deref()),
-            revision: report.revision,
+            // The last revisions may not be on a disk that hangs.
+            revision: report.revision.filter(|_| !report.disk_hangs),
         },
         _ => Contents::Unknown,
     }
@@ -325,6 +326,7 @@ fn member_state(report: &Report, listed: Option<MemberId>) -> MemberState {
             leader: report.leader.as_deref().and_then(id).map(MemberId),
             applied: report.applied_index,
             differs: report.differs,
+            disk_hangs: report.disk_hangs,
         }),
         // A newer member may have states that this controller does not know. They prove nothing.
         _ => MemberState::Unresponsive,

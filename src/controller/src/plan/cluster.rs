@@ -126,11 +126,12 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Whether the member follows the leader, so that it counts for the quorum. A pod that is being deleted also does:
+    /// Whether the member follows the leader and can sync, so that it counts for the quorum. A pod that is being deleted also does:
     /// its member serves until the others can do without it.
     pub fn votes(&self, member: &Member) -> bool {
         let follows = |serving: &Serving| serving.leader.is_some() && serving.leader == self.leader;
-        self.serving(member).is_some_and(follows)
+        let serving = self.serving(member);
+        serving.is_some_and(|serving| follows(serving) && !serving.disk_hangs)
     }
 
     /// Whether the member serves its data, which are those of the majority.

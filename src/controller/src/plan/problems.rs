@@ -126,11 +126,15 @@ fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
                         the pod and its claim";
             Some(("OtherHistory", text.to_owned()))
         }
-        (Phase::Running, MemberState::Serving(_)) => match member {
+        (Phase::Running, MemberState::Serving(serving)) => match member {
             None if cluster.is_some() => {
                 let text = "serves, but the quorum does not list it. If this lasts, its data are of another history: save \
                             a snapshot of it if you need them, then delete the pod and its claim";
                 Some(("NotAMember", text.to_owned()))
+            }
+            Some(_) if serving.disk_hangs => {
+                let text = "can't sync its log, because its disk hangs. Look for errors of the volume on its Node";
+                Some(("CatchesUp", text.to_owned()))
             }
             Some((cluster, member)) if cluster.leader.is_some() && !cluster.votes(member) => Some((
                 "CatchesUp",

@@ -43,6 +43,7 @@ fn serves(ordinal: u32) -> MemberState {
         leader: Some(id(0)),
         applied: 100_000,
         differs: false,
+        disk_hangs: false,
     })
 }
 

@@ -75,6 +75,7 @@ pub const BUGS: [Bug; 8] = [
                         leader,
                         applied: 1_000_000,
                         differs: false,
+                        disk_hangs: false,
                     });
                 }
             }

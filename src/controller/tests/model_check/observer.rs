@@ -261,6 +261,7 @@ fn member_state(members: &Model, ordinal: u8, blind: BlindSpot) -> MemberState {
             leader: members.leader.filter(|_| has_quorum).map(id),
             applied: if is_full { 1_000_000 } else { 10 },
             differs: model_slot.disk.differs(),
+            disk_hangs: false,
         }),
     }
 }

@@ -160,6 +160,7 @@ fn only_a_known_state_proves_anything() {
             leader: Some(MemberId(10)),
             applied: 7,
             differs: false,
+            disk_hangs: false,
         })
     );
 }

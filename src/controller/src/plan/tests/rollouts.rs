@@ -38,6 +38,17 @@ fn leadership_moves_to_the_highest_priority_unless_it_would_return() {
 }
 
 #[test]
+fn no_other_pod_restarts_while_a_disk_hangs() {
+    let hanging = renewed(old(3), &[2]).with(|world| {
+        let MemberState::Serving(serving) = &mut world.slot(2).member_state else {
+            unreachable!()
+        };
+        serving.disk_hangs = true;
+    });
+    assert_eq!(decide(&hanging), None);
+}
+
+#[test]
 fn the_next_pod_waits_until_the_last_has_caught_up() {
     let started = renewed(old(5), &[4]);
     assert_eq!(decide(&started), delete_pod(3));

@@ -98,6 +98,7 @@ impl Model {
                     leader,
                     applied: 1,
                     differs: false,
+                    disk_hangs: false,
                 });
                 let state = if quorums.contains(&data) && forces.is_none() {
                     serving

@@ -59,6 +59,9 @@ pub struct Serving {
     /// Its data differ from the others', so it serves none. See [`crate::integrity`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub differs: bool,
+    /// A sync of its log hangs. It may have applied entries that are not on its disk, and it commits none.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disk_hangs: bool,
     pub committed_index: u64,
     pub alarms: Vec<&'static str>,
     pub version: &'static str,

@@ -299,6 +299,7 @@ impl NodeState for State {
             leader: raft.leader.map(|leader| MemberId(leader).to_string()),
             is_learner: member.is_learner(),
             differs: member.node.is_quarantined(),
+            disk_hangs: member.node.sync_pending_for() >= HUNG_SYNC,
             committed_index: raft.committed,
             alarms,
             version: version::QUORATE_VERSION,
