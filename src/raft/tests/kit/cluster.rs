@@ -60,6 +60,7 @@ impl Endpoint {
             incarnation: from,
             boot: 1,
             level: quorate_store::command::LEVEL_MAX,
+            priority: None,
         };
         self.runtime.spawn(async move {
             while let Some((request, response)) = calls.recv().await {

@@ -123,6 +123,7 @@ impl World {
             snapshot_count: 1000,
             catchup_entries: 100,
             proposal_ttl: Duration::from_secs(6),
+            unsynced_bytes: usize::MAX,
         });
         Arc::new(Self {
             hosts: Mutex::new((1..=plan.founders).map(|host| (host, Host::default())).collect()),

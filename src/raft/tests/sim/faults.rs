@@ -17,6 +17,7 @@ enum Fault {
     OneWay,
     Ring,
     Reset,
+    Reject,
     SlowLink,
     SlowDisk,
     Hang,
@@ -40,6 +41,7 @@ pub async fn run(world: Arc<World>) {
         (which.one_way, Fault::OneWay),
         (which.cuts, Fault::Ring),
         (which.resets, Fault::Reset),
+        (which.rejects, Fault::Reject),
         (which.slow_links, Fault::SlowLink),
         (which.slow_disks, Fault::SlowDisk),
         (which.hangs, Fault::Hang),
@@ -144,6 +146,20 @@ async fn inject(world: Arc<World>, fault: Fault) {
                 }
             }
         }
+        // Mostly the leader, because its followers then take it for crashed while it goes on serving.
+        Fault::Reject => {
+            let one = world.leader().filter(|_| random.chance(80)).unwrap_or(one);
+            let far: Vec<u64> = ids
+                .iter()
+                .copied()
+                .filter(|id| *id != one && random.chance(85))
+                .collect();
+            let both = random.chance(70);
+            note(&(one, &far, both));
+            reject(&world, one, &far, both, true);
+            sleep(long).await;
+            reject(&world, one, &far, both, false);
+        }
         Fault::SlowLink => {
             note(&one);
             let slow = 20 + random.below(300);
@@ -169,14 +185,30 @@ async fn inject(world: Arc<World>, fault: Fault) {
         }
         Fault::SlowDisk | Fault::Hang => {
             note(&one);
+            let sync_ms = 10 + random.below(150);
+            let commit_ms = 100 + random.below(1000);
+            let log_hangs = fault == Fault::Hang;
+            // The log may have a disk of its own.
+            let is_only_log = sync_ms.is_multiple_of(2);
             let disk_speed = DiskSpeed {
-                sync_ms: 10 + random.below(150),
-                commit_ms: 100 + random.below(1000),
-                hangs: fault == Fault::Hang,
+                sync_ms,
+                commit_ms: if is_only_log { FAST_DISK.commit_ms } else { commit_ms },
+                log_hangs,
+                store_hangs: log_hangs && !is_only_log,
             };
             set_disk_speed(&world, one, disk_speed);
             sleep(long).await;
             set_disk_speed(&world, one, FAST_DISK);
+        }
+    }
+}
+
+/// Rejects the connections of `far` to `member`, or ends that. With `both`, also those of `member` to them.
+pub fn reject(world: &World, member: u64, far: &[u64], both: bool, rejects: bool) {
+    for other in far {
+        world.env.net.reject(*other, member, rejects);
+        if both {
+            world.env.net.reject(member, *other, rejects);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::clients::CallResult;
 use crate::faults::set_disk_speed;
-use crate::machine::{DiskSpeed, ELECTION, FAST_DISK, HEARTBEAT};
+use crate::machine::{ELECTION, FAST_DISK, HANGING_DISK, HEARTBEAT};
 use crate::net::Event;
 use crate::operator::remove;
 use crate::plan::{Faults, Plan};
@@ -18,12 +18,17 @@ pub fn without_faults(plan: &mut Plan) {
     plan.members = 3;
     plan.faults = Faults::default();
     plan.duplicates = 0;
+    plan.priorities.clear();
 }
 
 /// Starts the members and returns the leader, long after its election.
 pub async fn settled(world: &World) -> u64 {
-    (1..=3).for_each(|member| world.start(member));
-    while world.leader().is_none_or(|leader| world.followed(leader) < 3) {
+    let members = world.plan.members;
+    (1..=members).for_each(|member| world.start(member));
+    while world
+        .leader()
+        .is_none_or(|leader| world.followed(leader) < members as usize)
+    {
         sleep(HEARTBEAT).await;
     }
     sleep(5 * ELECTION).await;
@@ -70,11 +75,7 @@ async fn transfer_with_a_slow_election(world: Arc<World>) -> (bool, bool) {
     let target = 1 + leader % 3;
     let hang = async {
         world.env.net.next_event(Event::VoteRequested).await.unwrap();
-        let hanging = DiskSpeed {
-            hangs: true,
-            ..FAST_DISK
-        };
-        (1..=3).for_each(|member| set_disk_speed(&world, member, hanging));
+        (1..=3).for_each(|member| set_disk_speed(&world, member, HANGING_DISK));
         sleep(ELECTION * 3 / 5).await;
         (1..=3).for_each(|member| set_disk_speed(&world, member, FAST_DISK));
     };

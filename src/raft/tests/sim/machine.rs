@@ -11,8 +11,10 @@ use parking_lot::Mutex;
 use quorate_raft::lessor::Clock;
 use quorate_raft::node::NodeIdentity;
 use quorate_raft::peer::clocks::Clocks;
+use quorate_raft::peer::exits::PeerExits;
 use quorate_raft::peer::incarnations::SeenIncarnations;
 use quorate_raft::peer::{Network, PROTOCOL, Reason};
+use quorate_raft::priorities::DEFAULT_PRIORITY;
 use quorate_raft::runtime::{Process, watch as cell};
 use quorate_raft::{Node, Options};
 use quorate_store::command::Command;
@@ -55,6 +57,8 @@ pub struct Environment {
     pub catchup_entries: u64,
     /// How long a proposal may live.
     pub proposal_ttl: Duration,
+    /// See [`Options::unsynced_bytes`].
+    pub unsynced_bytes: usize,
 }
 
 /// The speed of a member's disks.
@@ -63,13 +67,21 @@ pub struct DiskSpeed {
     pub sync_ms: u64,
     /// Longest time between two commits of the store.
     pub commit_ms: u64,
-    pub hangs: bool,
+    pub log_hangs: bool,
+    pub store_hangs: bool,
 }
 
 pub const FAST_DISK: DiskSpeed = DiskSpeed {
     sync_ms: 3,
     commit_ms: 40,
-    hangs: false,
+    log_hangs: false,
+    store_hangs: false,
+};
+
+pub const HANGING_DISK: DiskSpeed = DiskSpeed {
+    log_hangs: true,
+    store_hangs: true,
+    ..FAST_DISK
 };
 
 /// A member's lease clock, which runs a little fast or slow. Its rate is in thousandths.
@@ -112,6 +124,7 @@ pub struct Machine {
     pub founders: BTreeSet<u64>,
     pub known: BTreeSet<u64>,
     pub cluster: u64,
+    pub priority: u32,
     /// The founders' incarnations, if they asked each other.
     pub founded_with: BTreeMap<u64, u64>,
     pub disk_speed: Arc<cell::Sender<DiskSpeed>>,
@@ -206,6 +219,7 @@ impl Machine {
             founders,
             known,
             cluster: CLUSTER,
+            priority: DEFAULT_PRIORITY,
             founded_with: BTreeMap::new(),
             disk_speed: Arc::new(cell::Sender::new(FAST_DISK)),
             clock: Arc::new(DriftingClock::new()),
@@ -382,6 +396,7 @@ impl Machine {
         let seen = SeenIncarnations::default();
         let network = Arc::new(Links {
             clocks: clocks.clone(),
+            exits: PeerExits::default(),
             net: env.net.clone(),
             process: process.clone(),
             hello: Hello {
@@ -392,6 +407,7 @@ impl Machine {
                 incarnation: self.incarnation,
                 boot: self.boot,
                 level: quorate_store::command::LEVEL_MAX,
+                priority: Some(self.priority),
             },
             is_known: {
                 let store = store.clone();
@@ -431,6 +447,9 @@ impl Machine {
             on_diverged: Arc::new(move |contradiction| trace.fail(contradiction)),
             network: network.clone(),
             seen,
+            exits: network.exits.clone(),
+            priority: self.priority,
+            unsynced_bytes: env.unsynced_bytes,
             clock: self.clock.clone(),
             clocks,
             ..Options::single_member(self.id)
@@ -442,7 +461,7 @@ impl Machine {
     pub fn crash(&mut self, env: &Environment, how: Crash) {
         let Some(instance) = self.instance.take() else { return };
         env.trace.note(format_args!("{} ends: {how:?}", self.id));
-        env.net.detach(self.id);
+        env.net.detach(self.id, how);
         instance.process.stop();
         if matches!(how, Crash::Power) && env.random.chance(60) {
             // Cut the power in the middle of a write to the log or to the store.

@@ -13,7 +13,8 @@
 //!
 //! Further tests: [`planted`] plants bugs that the simulation must find. [`leader_transfer`] measures a change of the
 //! leader and [`reads`] the cost of a read, both without faults. [`slow`] checks that members elect a leader and write
-//! although links and disks are slow. [`auto`] checks that members which are all started with one command line never
+//! although links and disks are slow, and [`slow_minority`] that a minority's disks delay no client. [`leader_exit`]
+//! checks when a leader is replaced early, and [`priorities`] which member leads. [`auto`] checks that members which are all started with one command line never
 //! found two clusters.
 //!
 //! `QUORATE_SIM_SEED=n … -- --nocapture seeds` replays one seed and prints what happens. `QUORATE_SIM_MARKS=1` adds a
@@ -25,6 +26,7 @@ mod auto;
 mod clients;
 mod faults;
 mod late_writes;
+mod leader_exit;
 mod leader_transfer;
 mod leases;
 mod machine;
@@ -33,11 +35,13 @@ mod net;
 mod operator;
 mod plan;
 mod planted;
+mod priorities;
 mod random;
 mod reads;
 mod recorder;
 mod schedule;
 mod slow;
+mod slow_minority;
 mod trace;
 mod v2_keys;
 mod watchers;

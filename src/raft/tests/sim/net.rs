@@ -18,6 +18,7 @@ mod pipe;
 mod serve;
 mod snapshot;
 
+use crate::machine::Crash;
 use crate::random::SeededRng;
 use crate::trace::Trace;
 pub use holds::{Channel, Direction, Event, LANES, Parties};
@@ -25,6 +26,7 @@ use lane::{CallQueue, Lane};
 use parking_lot::Mutex;
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::clocks::Clocks;
+use quorate_raft::peer::exits::PeerExits;
 use quorate_raft::peer::{self, Backlog, BoxFuture, Network, PeerError, Reason, Reply, Request, Snapshot};
 use quorate_raft::runtime::{Process, watch};
 use quorate_raft::types::Vote;
@@ -60,6 +62,8 @@ pub struct Net {
 #[derive(Default)]
 struct State {
     members: BTreeMap<u64, Endpoint>,
+    /// Members whose machines have lost power. Unlike a machine whose process has ended, they refuse no connection.
+    powered_off: BTreeSet<u64>,
     /// State of each direction, by sender and receiver.
     ways: BTreeMap<(u64, u64), Route>,
     resets: BTreeMap<(u64, u64), Vec<Arc<Notify>>>,
@@ -71,6 +75,8 @@ struct State {
 #[derive(Clone, Copy, Default)]
 struct Route {
     cut: Option<Instant>,
+    /// New connections are refused.
+    rejects: bool,
     /// Additional delay, at most this many milliseconds.
     slow_ms: u64,
 }
@@ -98,11 +104,31 @@ impl Net {
     }
 
     pub fn attach(&self, member: u64, process: Process, service: Service) {
-        self.state.lock().members.insert(member, Endpoint { process, service });
+        let mut state = self.state.lock();
+        state.members.insert(member, Endpoint { process, service });
+        state.powered_off.remove(&member);
     }
 
-    pub fn detach(&self, member: u64) {
-        self.state.lock().members.remove(&member);
+    pub fn detach(&self, member: u64, how: Crash) {
+        let mut state = self.state.lock();
+        state.members.remove(&member);
+        if matches!(how, Crash::Power) {
+            state.powered_off.insert(member);
+        }
+    }
+
+    /// Breaks the connections from one member to another and refuses new ones, or accepts them again.
+    pub fn reject(&self, from: u64, to: u64, rejects: bool) {
+        self.state.lock().ways.entry((from, to)).or_default().rejects = rejects;
+        if rejects {
+            self.reset(from, to);
+        }
+    }
+
+    fn refuses(&self, from: u64, to: u64) -> bool {
+        let rejects = self.route(from, to).rejects;
+        let state = self.state.lock();
+        rejects || !state.members.contains_key(&to) && !state.powered_off.contains(&to)
     }
 
     /// Cuts one direction, or restores it.
@@ -229,6 +255,7 @@ pub struct Links {
     pub is_known: IsKnown,
     pub on_refused: OnRefused,
     pub clocks: Arc<Clocks>,
+    pub exits: PeerExits,
     pub peers: Mutex<BTreeMap<u64, Peer>>,
 }
 
@@ -263,6 +290,7 @@ impl Links {
                 up_since,
                 on_refused: self.on_refused.clone(),
                 clocks: self.clocks.clone(),
+                exits: self.exits.clone(),
             };
             (call_queue, self.process.spawn(lane.run()))
         };

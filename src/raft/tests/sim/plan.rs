@@ -40,6 +40,10 @@ pub struct Plan {
     pub schedules: bool,
     /// Links and disks are slow until the faults end.
     pub slow: Option<Slow>,
+    /// Those of the first members. The others have the default.
+    pub priorities: Vec<u32>,
+    /// The most that a leader may have appended and not synced.
+    pub unsynced_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,6 +65,8 @@ pub struct Faults {
     pub cuts: bool,
     pub one_way: bool,
     pub resets: bool,
+    /// A firewall resets the connections of a member that runs, and refuses new ones.
+    pub rejects: bool,
     pub slow_links: bool,
     pub slow_disks: bool,
     pub hangs: bool,
@@ -94,6 +100,8 @@ impl Plan {
             multi_key: 0,
             v2: 0,
             slow: None,
+            priorities: Vec::new(),
+            unsynced_bytes: 1 << 20,
             schedules: false,
             life_ms: 3000,
             think_ms: 10 << random.below(4),
@@ -111,6 +119,7 @@ impl Plan {
                 cuts: some(60),
                 one_way: some(50),
                 resets: some(50),
+                rejects: false,
                 slow_links: some(30),
                 slow_disks: some(30),
                 hangs: some(30),
@@ -123,6 +132,13 @@ impl Plan {
         plan.v2 = if plan.faults_ms % 4 == 1 { 3 } else { 0 };
         let drawn_ms = plan.faults_ms;
         plan.schedules = drawn_ms % 5 < 2;
+        plan.faults.rejects = drawn_ms % 7 < 3;
+        if drawn_ms % 11 < 4 {
+            plan.priorities = vec![0, 2, 3];
+        }
+        if drawn_ms % 13 < 4 {
+            plan.unsynced_bytes = 1 << 10;
+        }
         if drawn_ms.is_multiple_of(5) {
             // Only scheduled faults. Few clients make a run cheap, so it can have many episodes.
             plan.faults = Faults::default();
@@ -155,6 +171,7 @@ impl Plan {
         }
         self.members = 3 + 2 * (self.members / 5);
         self.schedules = false;
+        self.priorities.clear();
         self.transfers = false;
         self.reconfigures = false;
         self.loses_disk = false;

@@ -13,7 +13,7 @@ type PlanTweak = fn(&mut Plan);
 const BUGS: &[(Bug, PlanTweak, u64)] = &[
     (Bug::AckBeforeSync, power, 30),
     (Bug::VoteBeforeSync, votes, 200),
-    (Bug::ApplyBeforeSync, power, 60),
+    (Bug::CommitAheadOfLog, power, 60),
     (Bug::ExecutedTwice, repeats, 30),
     (Bug::BarrierJoinedLate, reads, 60),
     (Bug::ReadIndexUnconfirmed, cuts, 200),
@@ -25,6 +25,7 @@ const BUGS: &[(Bug, PlanTweak, u64)] = &[
     (Bug::AppliedOutsideCommit, power, 30),
     (Bug::LowerRevisionAfterCrash, power, 10),
     (Bug::LeaseRenewedByDeposed, deposed, 300),
+    (Bug::LeaseRenewedByDeposed, rejected, 100),
     (Bug::RemovedCutOff, members, 30),
     (Bug::RangeCutShort, multi_key, 10),
     (Bug::OldBatchTaken, given_up, 100),
@@ -83,6 +84,15 @@ fn deposed(plan: &mut Plan) {
     plan.clients = 1;
     plan.leases = 8;
     plan.renewals = 25;
+}
+
+/// Followers take a leader for crashed that goes on serving.
+fn rejected(plan: &mut Plan) {
+    deposed(plan);
+    plan.faults = Faults {
+        rejects: true,
+        ..Faults::default()
+    };
 }
 
 fn wiped(plan: &mut Plan) {

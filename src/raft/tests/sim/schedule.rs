@@ -12,7 +12,7 @@
 
 use crate::clients::Client;
 use crate::faults::set_disk_speed;
-use crate::machine::{Crash, DiskSpeed, ELECTION, FAST_DISK, Machine};
+use crate::machine::{Crash, ELECTION, FAST_DISK, HANGING_DISK, Machine};
 use crate::net::{Channel, Direction, Event, LANES, Parties};
 use crate::world::World;
 use bytes::Bytes;
@@ -158,11 +158,7 @@ async fn strike(world: &Arc<World>, event: Event, member: u64) -> Vec<Channel> {
         }
         Strike::HangDisk => {
             held.retain(|_| random.chance(20));
-            let hanging = DiskSpeed {
-                hangs: true,
-                ..FAST_DISK
-            };
-            set_disk_speed(world, member, hanging);
+            set_disk_speed(world, member, HANGING_DISK);
             let world = world.clone();
             after(long, move || set_disk_speed(&world, member, FAST_DISK));
         }

@@ -17,6 +17,8 @@ fn without_faults(slow: Slow) -> impl FnOnce(&mut Plan) {
         plan.faults = Faults::default();
         plan.duplicates = 0;
         plan.snapshots_cut = 0;
+        plan.priorities.clear();
+        plan.unsynced_bytes = 1 << 20;
         plan.snapshot_count = 20;
         plan.catchup_entries = 10;
         plan.slow = Some(slow);
@@ -24,7 +26,7 @@ fn without_faults(slow: Slow) -> impl FnOnce(&mut Plan) {
 }
 
 /// Writes through a member, and returns the time until that succeeds.
-async fn put(world: &Arc<World>, member: u64) -> Duration {
+pub async fn put(world: &Arc<World>, member: u64) -> Duration {
     let begun = Instant::now();
     loop {
         let put = Command::Put(PutRequest {
@@ -57,7 +59,7 @@ async fn lose_a_leader(world: Arc<World>, writes: usize) -> (Duration, Duration)
             None => sleep(Duration::from_millis(10)).await,
         }
     };
-    world.crash(leader, Crash::Kill);
+    world.crash(leader, Crash::Power);
     (served, put(&world, 1 + leader % 3).await)
 }
 

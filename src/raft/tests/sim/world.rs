@@ -162,10 +162,14 @@ impl World {
             snapshot_count: plan.snapshot_count,
             catchup_entries: plan.catchup_entries,
             proposal_ttl: Duration::from_millis(plan.life_ms),
+            unsynced_bytes: plan.unsynced_bytes,
         });
         let founders: BTreeSet<u64> = (1..=plan.members).collect();
         let machine = |id: &u64| {
-            let machine = Machine::new(*id, env.random.seed() | 1, founders.clone(), founders.clone());
+            let mut machine = Machine::new(*id, env.random.seed() | 1, founders.clone(), founders.clone());
+            if let Some(priority) = plan.priorities.get(*id as usize - 1) {
+                machine.priority = *priority;
+            }
             (*id, machine)
         };
         Arc::new(Self {
@@ -453,7 +457,13 @@ impl World {
             user.await.map_err(|error| error.to_string())?;
         }
         let ttl = self.leases.lock().iter().map(|lease| lease.ttl).max();
-        sleep(ttl.map_or(Duration::ZERO, |ttl| ttl + SLACK)).await;
+        let expiry = ttl.map_or(Duration::ZERO, |ttl| ttl + SLACK);
+        let leader = self.leader();
+        sleep(expiry).await;
+        if !self.plan.priorities.is_empty() && self.leader() != leader {
+            // Leadership has returned to a higher priority, and a new leader gives each lease its TTL anew.
+            sleep(expiry).await;
+        }
         self.settle().await?;
         self.last.store(self.env.recorder.newest(), Ordering::Relaxed);
         let world = self.clone();

@@ -21,7 +21,7 @@ pub async fn drive_log(
         loop {
             let sync_ms = disk_speed.borrow_and_update().sync_ms;
             sleep(env.random.millis(0..sync_ms + 1)).await;
-            if disk_speed.wait_for(|disk_speed| !disk_speed.hangs).await.is_err() {
+            if disk_speed.wait_for(|disk_speed| !disk_speed.log_hangs).await.is_err() {
                 return;
             }
             env.trace.mark(&[8, instance.member]);
@@ -44,7 +44,7 @@ pub async fn drive_store(
         let _ = timeout(Duration::from_millis(500), work.notified()).await;
         let commit_ms = disk_speed.borrow_and_update().commit_ms;
         sleep(env.random.millis(1..commit_ms + 2)).await;
-        if disk_speed.wait_for(|disk_speed| !disk_speed.hangs).await.is_err() {
+        if disk_speed.wait_for(|disk_speed| !disk_speed.store_hangs).await.is_err() {
             return;
         }
         let done = stepper.commit().and_then(|more| Ok(stepper.compact(5)? | more));

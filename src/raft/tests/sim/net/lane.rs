@@ -4,6 +4,7 @@ use super::pipe::{Receiver, Sender, pipe};
 use super::{Channel, Endpoint, IsKnown, Net, OnRefused, PEER_TIMEOUT, Parties, serve};
 use parking_lot::Mutex;
 use quorate_raft::peer::clocks::Clocks;
+use quorate_raft::peer::exits::PeerExits;
 use quorate_raft::peer::{PeerError, Reason, Request, Response};
 use quorate_store::planted_bugs::{self, Bug};
 use quorate_types::proto::quorate::peer::{Hello, Ping, Refused};
@@ -58,6 +59,7 @@ pub struct Lane {
     pub up_since: Arc<Mutex<Option<Instant>>>,
     pub on_refused: OnRefused,
     pub clocks: Arc<Clocks>,
+    pub exits: PeerExits,
 }
 
 /// Why a connection ended, or could not be made.
@@ -88,9 +90,12 @@ impl Lane {
                 Err(ended) => ended,
             };
             *self.call_queue.0.lock() = None;
-            *self.up_since.lock() = None;
+            let up_since = self.up_since.lock().take();
             if let Closed::Refused(refused) = &ended {
                 (self.on_refused)(refused.reason(), &refused.text);
+            }
+            if up_since.is_some_and(|since| since.elapsed() > PAUSE_MIN) {
+                continue;
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -104,6 +109,11 @@ impl Lane {
         if !self.net.passes(from, to) || !self.net.passes(to, from) {
             // The attempt times out.
             sleep(PING_INTERVAL).await;
+            return Err(Closed::Disconnected);
+        }
+        if self.net.refuses(from, to) {
+            // The server also checks that the peer's own connections have closed. Without that, more reports are wrong.
+            self.exits.report(to);
             return Err(Closed::Disconnected);
         }
         let peer = self.net.endpoint(to).ok_or(Closed::Disconnected)?;
