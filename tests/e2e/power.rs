@@ -4,7 +4,7 @@
 //! No acknowledged write may be lost, the history must be linearizable, and the members must end with equal data.
 //! `QUORATE_CUTS` sets the number of rounds of each search, and `QUORATE_SEED` its random choices.
 //!
-//! - [`members`], [`commands`]: the activities; [`timing`]: the moment of the cut;
+//! - [`members`], [`slow_disk`], [`commands`]: the activities; [`timing`]: the moment of the cut;
 //! - [`site`]: the members and their [`disk`]s; [`ledger`]: the data that stays through all rounds;
 //! - [`planted`]: missing syncs that the search must find.
 
@@ -15,6 +15,7 @@ mod ledger;
 mod members;
 mod planted;
 mod site;
+mod slow_disk;
 mod timing;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ use timing::{Moment, Timing};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Activity {
     Writes,
+    SlowDisk(slow_disk::Fault),
     Compaction,
     Defragmentation,
     SnapshotTransfer,
@@ -83,6 +85,15 @@ fn three_members_and_a_learner_lose_nothing() {
     Search::start(3).run(&activities, &moments, from_env("QUORATE_CUTS", 6));
 }
 
+/// A voter has applied more than it has synced when the power is cut.
+#[test]
+fn a_slow_or_hanging_disk_loses_nothing() {
+    requires!(Mounts, program("mkfs.ext4"), program("python3"), program("strace"));
+    let _permit = concurrency::shared();
+    let activities = [slow_disk::Fault::Slow, slow_disk::Fault::LogHangs].map(Activity::SlowDisk);
+    Search::start(3).run(&activities, &[Moment::Within], from_env("QUORATE_CUTS", 4));
+}
+
 impl Search {
     fn start(voters: usize) -> Self {
         let seed = from_env("QUORATE_SEED", 0xc07);
@@ -131,6 +142,7 @@ impl Search {
         timing.moment = moment;
         match activity {
             Activity::Writes => members::writes(site, timing),
+            Activity::SlowDisk(fault) => slow_disk::writes(site, fault),
             Activity::Compaction => members::compaction(site, timing, &load),
             Activity::Defragmentation => members::defragmentation(site, timing),
             Activity::SnapshotTransfer => members::transfer(site, timing),

@@ -362,7 +362,7 @@ fn stuck_disk_leader_steps_down() {
         (load.acknowledged() > acknowledged + 50).then_some(())
     });
     latency::record(
-        "writes resume after the leader's disk hangs",
+        "another member leads after the leader's disk hangs",
         frozen.elapsed(),
         millis(3000),
     );

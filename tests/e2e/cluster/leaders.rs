@@ -105,11 +105,7 @@ fn writes_resume_after_the_leader_is_killed() {
         cluster[leader].restart();
     }
     let median = percentile(&mut took.clone(), 50);
-    latency::record(
-        "first write after a leader kill, median",
-        median,
-        millis(u64::from(election) * 3 / 2),
-    );
+    latency::record("first write after a leader kill, median", median, millis(200));
 }
 
 /// Without a quorum no write is acknowledged and no request hangs: each fails with etcd's text. Writes succeed again

@@ -86,7 +86,7 @@ fn with_slow_disk() -> Vec<OsString> {
 }
 
 #[test]
-fn a_slow_disk_is_named_by_its_member_and_by_a_leader_that_needs_it() {
+fn a_slow_disk_that_the_quorum_needs_is_named_by_its_member_and_by_the_leader() {
     requires!(program("strace"));
     let _permit = concurrency::shared();
     let mut cluster = cluster().start();
@@ -97,6 +97,8 @@ fn a_slow_disk_is_named_by_its_member_and_by_a_leader_that_needs_it() {
     cluster[slow].restart();
     let name = cluster[slow].config.name.clone();
     let cause = format!("the disk of {name} took ");
+    // Only now does a write wait for the slow disk.
+    cluster[third].terminate();
     let node = &cluster[slow];
 
     let line = explained(node, "own", &cause, || put(node, "own"));
@@ -127,8 +129,7 @@ fn a_slow_disk_is_named_by_its_member_and_by_a_leader_that_needs_it() {
     );
     wait_for_bottleneck(&cluster[leader], &format!("the disk of {name} takes "));
 
-    cluster[third].terminate();
-    // From then on the leader no longer counts on the stopped member.
+    // The leader may have counted on the stopped member at first.
     wait::until("a cause at the leader", TIMEOUT, || {
         put(&cluster[leader], "early");
         let is_disk = |line: &Value| text(&line["cause"]).starts_with(&cause);

@@ -109,6 +109,7 @@ fn lie(cluster: &mut Cluster, from: usize, to: usize) -> ForgedIdentity {
             incarnation: 0,
             boot: 1,
             level: quorate_store::command::LEVEL_MAX,
+            priority: None,
         },
         address: SocketAddr::from(([127, 0, 0, 1], config.peer_port)),
         peers,

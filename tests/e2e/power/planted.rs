@@ -6,6 +6,7 @@ use std::path::Path;
 use quorate_kit::check::Violation;
 use quorate_kit::requires;
 
+use super::slow_disk::Fault;
 use super::timing::Moment;
 use super::{Activity, Search};
 use crate::concurrency;
@@ -27,6 +28,15 @@ fn a_member_that_does_not_sync_its_files_is_caught() {
     // If only a part of the data has reached the disk, the member notices the damage itself.
     let expected = ["an acknowledged write is lost", "a member does not start"];
     assert!(expected.iter().any(|text| found.starts_with(text)), "{found}");
+}
+
+#[test]
+fn a_store_that_commits_ahead_of_the_log_is_caught() {
+    requires!(Mounts, program("mkfs.ext4"), program("python3"), program("strace"));
+    let _permit = concurrency::shared();
+    let mut search = Search::start(3);
+    let Violation(found) = first_violation(&mut search, Activity::SlowDisk(Fault::CommitAheadOfLog));
+    assert!(found.starts_with("a member does not start"), "{found}");
 }
 
 #[test]

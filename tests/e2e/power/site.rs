@@ -1,6 +1,6 @@
 //! A cluster with one disk for each member, and a spare disk for the files of `quoratectl`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::thread::sleep;
 use std::time::Duration;
@@ -61,6 +61,10 @@ impl Site {
 
     pub fn spare(&self) -> &Path {
         self.spare.path()
+    }
+
+    pub fn data_dir(&self, member: usize) -> PathBuf {
+        self.disks[member].path().join("data")
     }
 
     pub fn voters(&self) -> Vec<usize> {
