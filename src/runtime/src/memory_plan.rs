@@ -139,12 +139,12 @@ impl Plan {
             v2_keys: state / 3 * 2,
             v2_history: share(16, 2, u64::MAX / MIB),
             values: share(32, 4, 16),
-            pages: share(32, 4, 8),
+            pages: 4 * MIB as usize,
             // redb buffers writes in half of the page cache. Changes beyond that are written early and read again
             // within the same commit.
             commit: share(128, 1, 2),
             pending: share(16, 4, 256),
-            log: share(128, 1, 2),
+            log: MIB as usize,
             entries: usize::try_from((limit.bytes / 1024).clamp(MIB / 16, MIB)).unwrap_or(usize::MAX),
             writes: share(16, 4, 256),
             requests: share(16, 4, 256),

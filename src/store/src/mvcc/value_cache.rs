@@ -1,8 +1,8 @@
 //! A cache of recently written or read values with a fixed budget. A version never changes, so a cached value is always
 //! right and needs no invalidation.
 //!
-//! The cache begins with an eighth of its budget, and grows with each value that had to be read from the file. So a
-//! member whose clients only write, such as most followers, does not keep values that are never read.
+//! The cache begins small, and grows with each value that had to be read from the file. So a member whose clients only
+//! write, such as most followers, does not keep values that are never read.
 //!
 //! Eviction uses the clock algorithm: first in, first out, but a value that was read since its last turn gets another
 //! one. A read only sets a flag, so readers share the lock. Superseded values may use only an eighth of the budget,
@@ -23,6 +23,8 @@ use crate::backend::RowId;
 const SHARDS: usize = 16;
 /// Memory of an entry beside its bytes: a map slot, a queue slot and a share of the allocation.
 const OVERHEAD: usize = 112;
+/// The cache begins with an eighth of its budget, but at most with this.
+const INITIAL_BYTES_MAX: usize = 512 << 10;
 
 pub struct ValueCache {
     shards: Vec<RwLock<Shard>>,
@@ -80,7 +82,7 @@ impl ValueCache {
     pub fn new(bytes_max: usize) -> Self {
         let shard_bytes_max = bytes_max / SHARDS;
         let shard = || Shard {
-            limit: shard_bytes_max / 8,
+            limit: (bytes_max / 8).min(INITIAL_BYTES_MAX) / SHARDS,
             ..Shard::default()
         };
         Self {
