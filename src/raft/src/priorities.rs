@@ -15,7 +15,7 @@ pub(crate) struct Rank {
 
 pub(crate) struct Priorities {
     own: Rank,
-    reported: Mutex<BTreeMap<u64, u32>>,
+    reported: Mutex<BTreeMap<u64, Option<u32>>>,
 }
 
 impl Priorities {
@@ -27,7 +27,6 @@ impl Priorities {
     }
 
     pub fn report(&self, member: u64, priority: Option<u32>) {
-        let priority = priority.unwrap_or(DEFAULT_PRIORITY);
         self.reported.lock().insert(member, priority);
     }
 
@@ -39,9 +38,13 @@ impl Priorities {
         if member == self.own.member {
             return self.own;
         }
-        let reported = self.reported.lock().get(&member).copied();
-        let priority = reported.unwrap_or(DEFAULT_PRIORITY);
+        let priority = self.reported_by(member).unwrap_or(DEFAULT_PRIORITY);
         Rank { priority, member }
+    }
+
+    /// `None` for a member of a release before 0.4.0, and for one that has not connected yet.
+    pub fn reported_by(&self, member: u64) -> Option<u32> {
+        self.reported.lock().get(&member).copied().flatten()
     }
 
     /// Whether `member` has a higher priority than this one.

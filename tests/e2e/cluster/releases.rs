@@ -61,3 +61,20 @@ fn two_releases_serve_through_leader_changes_and_snapshots_in_both_directions() 
     load.finish().check();
     cluster.wait_equal();
 }
+
+/// Such a leader confirms keepalives until its lease runs out, even of leases that a successor has revoked.
+#[test]
+fn a_leader_of_the_last_release_is_not_replaced_early() {
+    let Some(old) = require(tools::LastRelease) else { return };
+    let _permit = concurrency::shared();
+    let mut cluster = Cluster::of(&binary()).members(3).prepare();
+    cluster[OLD].config.binary = old;
+    cluster.start_all();
+    elect(&mut cluster, OLD);
+    cluster[OLD].kill();
+    cluster.wait_leader();
+    for member in [NEW, THIRD] {
+        let log = cluster[member].log();
+        assert!(!log.contains("the leader seems to have exited"), "{log}");
+    }
+}
