@@ -61,7 +61,7 @@ impl LogLayer {
             return own && metadata.level() <= &tracing::Level::INFO;
         }
         let level = *metadata.level();
-        if level > tracing::Level::ERROR && self.telemetry.level() != Level::Debug && repeats(metadata.target()) {
+        if self.telemetry.level() != Level::Debug && repeats(metadata.target(), level) {
             return false;
         }
         match (self.telemetry.level(), own) {
@@ -78,11 +78,12 @@ fn is_own(target: &str) -> bool {
     target.starts_with("quorate")
 }
 
-/// Whether we drop warnings of this library. openraft warns about each attempt to reach a member, some twenty times a
-/// second while one is down, and about messages from before an election. The node itself logs what matters of this,
-/// once.
-fn repeats(target: &str) -> bool {
-    target.starts_with("openraft")
+/// Whether we drop these records of a library. openraft warns about each attempt to reach a member, some twenty times a
+/// second while one is down, and about messages from before an election. When it stops, it logs an error for each call
+/// in progress. The node itself logs what matters of this, once.
+fn repeats(target: &str, level: tracing::Level) -> bool {
+    let is_error = level == tracing::Level::ERROR;
+    target == "openraft::raft::raft_inner" || (target.starts_with("openraft") && !is_error)
 }
 
 /// The `logger` field: as in etcd, it names the component unless that is the server itself.
