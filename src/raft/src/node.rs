@@ -300,6 +300,11 @@ impl Node {
         self.shared.log.stuck_for()
     }
 
+    /// Whether this member's log is durable up to a position.
+    pub fn has_synced(&self, position: u64) -> bool {
+        self.shared.flushed.holds(position)
+    }
+
     pub fn barrier(&self) -> &Barrier {
         &self.shared.barrier
     }

@@ -8,6 +8,7 @@
 //! * `access` — authentication and authorization;
 //! * `activity` — who makes which requests: statistics, the audit log and rate limits;
 //! * `api` — the gRPC services, the v2 API, the console and the HTTP endpoints;
+//! * `hanging_disks` — what a member refuses while a disk hangs;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `latency` — the stages of each request: metrics, the causes of slow ones, tracing;
 //! * `lineage` — which history of writes this member belongs to;
@@ -29,6 +30,7 @@ mod bootstrap;
 mod config;
 mod defragment;
 mod entrypoint;
+mod hanging_disks;
 mod integrity;
 mod latency;
 mod lineage;

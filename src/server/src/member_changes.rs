@@ -1,11 +1,12 @@
 //! Changes of the cluster's membership, for all APIs. The replicated members table decides about a change when it is
-//! applied. This module checks what the table can't know: whether the URLs are valid, which members are connected, and
-//! whether a learner has caught up.
+//! applied. This module checks what the table can't know: whether the URLs are valid, which members are connected and
+//! can sync, and whether a learner has caught up.
 //!
 //! A call returns when its change is applied to the table. It does not wait for the process of the member that it
 //! concerns, because raft's voters follow the table later. Only a removal waits, for a limited time, until raft no
 //! longer counts the member.
 
+use crate::hanging_disks;
 use crate::member::Member;
 use quorate_store::command::{Command, Principal, Reply};
 use quorate_store::tables::members::quorum_checks;
@@ -32,7 +33,8 @@ pub async fn add(
     let strict = member.limits.strict_reconfig;
     if strict {
         let known = member.store.members();
-        let steady = member.node.connected(quorum_checks::STABLE_CONNECTION_TIME);
+        let hanging = hanging_disks::with_hanging_log(member);
+        let steady = &member.node.connected(quorum_checks::STABLE_CONNECTION_TIME) - &hanging;
         if !quorum_checks::is_safe_to_add(&known, &steady) {
             // If too few voters have started, etcd returns that error even if the cluster is unhealthy too. Applying
             // the change would fail with the same error.
@@ -68,8 +70,9 @@ pub async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Res
     if strict {
         let known = member.store.members();
         let now = member.node.connected(Duration::ZERO);
-        let steady = member.node.connected(quorum_checks::STABLE_CONNECTION_TIME);
-        if !quorum_checks::is_safe_to_remove(&known, id, member.id.0, &now, &steady) {
+        let hanging = hanging_disks::with_hanging_log(member);
+        let steady = &member.node.connected(quorum_checks::STABLE_CONNECTION_TIME) - &hanging;
+        if !hanging.contains(&id) && !quorum_checks::is_safe_to_remove(&known, id, member.id.0, &now, &steady) {
             return Err(unhealthy(!quorum_checks::may_remove(known.iter(), id)));
         }
     }
@@ -115,7 +118,8 @@ async fn try_promote(member: &Arc<Member>, principal: &Principal, id: u64) -> Re
     // Read the current table first. In an outdated one the learner may be missing, and then the check below would be
     // skipped.
     member.linearize().await?;
-    if member.store.is_learner(MemberId(id)) && !member.is_in_sync(id).await? {
+    let hangs = hanging_disks::with_hanging_log(member).contains(&id);
+    if member.store.is_learner(MemberId(id)) && (hangs || !member.is_in_sync(id).await?) {
         return Err(Error::MemberLearnerNotReady.into());
     }
     let strict = member.limits.strict_reconfig;

@@ -6,8 +6,8 @@
 //!                                       └──► publishes the next View, frees pending rows that no View needs
 //! ```
 //!
-//! Clients wait for the log only. This file follows it in large commits, every second or every 8 MiB. These invariants
-//! hold at every moment, power loss included:
+//! Clients wait for the log only. This file follows it in large commits, every second or once a commit is full.
+//! These invariants hold at every moment, power loss included:
 //! * a commit ends between two entries and contains both their effects and their applied index;
 //! * a commit contains no entry that the member's log has not synced: see [`SyncedLog`];
 //! * a commit that was reported durable is there after a restart, and opening the file takes milliseconds;
@@ -370,6 +370,15 @@ impl Backend {
         if can_go_on {
             self.shared.wake();
         }
+    }
+
+    /// See [`crate::Store::commit_pending_for`].
+    pub(crate) fn commit_pending_for(&self) -> Duration {
+        if self.shared.disk.load().space().is_stalled() {
+            return Duration::ZERO;
+        }
+        let began = self.shared.control.lock().commit_began;
+        began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 
     /// See [`crate::Store::pending_percent`].

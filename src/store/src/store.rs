@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
 use quorate_types::proto::quorate::Standby;
@@ -274,6 +275,11 @@ impl Store {
     /// The share of their memory that changes take which are applied and not committed. At 100, apply waits.
     pub fn pending_percent(&self) -> usize {
         self.root.current.load().backend.pending_percent()
+    }
+
+    /// How long the commit in progress has taken so far. Zero without one, and while it waits for free space.
+    pub fn commit_pending_for(&self) -> Duration {
+        self.root.current.load().backend.commit_pending_for()
     }
 
     /// Tells the store how far the member's log is durable. The file gets no later entry.

@@ -92,6 +92,9 @@ catalogue! {
     Corrupt = DataLoss, "etcdserver: corrupt cluster";
     /// Not in etcd, whose members keep serving data that differ. Clients try another endpoint.
     MemberQuarantined = Unavailable, "this member's data differ from the cluster's, so it serves none: ask another member";
+    /// This and the next are not in etcd, whose members wait for their disk.
+    LogHangs = Unavailable, "a sync of the log hangs";
+    StoreHangs = Unavailable, "a commit of the store hangs";
     /// This and the next five are not in etcd, which has no standbys.
     Standby = FailedPrecondition, "this cluster is a read-only standby: finish its import, or run `quoratectl standby promote`";
     NotStandby = FailedPrecondition, "this cluster is not a standby";

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use futures_util::future::join_all;
 use quorate_client::Code;
+use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::StatusRequest;
 use quorate_types::proto::quorate::ReplicationStatusRequest;
 
@@ -110,9 +111,14 @@ async fn most_recent(settings: &GlobalFlags, endpoints: &[String]) -> Result<Str
             "the endpoints belong to different clusters: give one with --endpoints",
         ));
     }
-    let best = voters
-        .into_iter()
-        .max_by_key(|(_, status)| (status.leader != 0, status.raft_applied_index));
+    let best = voters.into_iter().max_by_key(|(_, status)| {
+        let has_leader = status.leader != 0;
+        let hangs = [Error::LogHangs.text(), Error::StoreHangs.text()];
+        let disk_hangs = status.errors.iter().any(|error| hangs.contains(&error.as_str()));
+        // Without a leader, a member whose disk hangs may be the only one with the last writes. Its error is then better
+        // than an older snapshot.
+        (has_leader, has_leader && !disk_hangs, status.raft_applied_index)
+    });
     best.map(|(endpoint, _)| endpoint.clone())
         .ok_or_else(|| Failure::new(INTERRUPTED, reasons.join("; ")))
 }

@@ -51,14 +51,14 @@ pub(super) async fn run(shared: Arc<Shared>, check_interval: Duration) {
             continue;
         }
         let stuck_ms = stuck.as_millis();
-        warn!(stuck_ms, "the disk of the log {fault}; transferring leadership");
+        warn!(stuck_ms, "this member's disk {fault}; transferring leadership");
         let transferred = timeout(shared.election_timeout * 2, shared.transfer_to_one_of(&others)).await;
         shared.proposer.set_paused(false);
         bottleneck_since = None;
         if transferred.is_err() && shared.voted.term() == shared.view.leadership.borrow().term {
             error!(
                 stuck_ms,
-                "the disk of the log {fault}, and no other voter took over leadership"
+                "this member's disk {fault}, and no other voter took over leadership"
             );
         }
     }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | too few voters are connected | half an election timeout |
 //! | voters respond to the leader too late or never | three election timeouts, because slow disks and links may recover |
+//! | the quorum needs a voter whose disk hangs | half an election timeout after the leader has learnt of the hang |
 //! | voters are connected and none leads | three election timeouts, because an election takes one or two |
 
 use super::Shared;
@@ -23,6 +24,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Problem {
     Disconnected,
+    Hanging,
     Late,
     Leaderless,
 }
@@ -31,7 +33,7 @@ impl Problem {
     /// The problem is logged once this many more checks have found one than have not.
     fn threshold(self) -> u32 {
         match self {
-            Self::Disconnected => CHECKS_PER_TIMEOUT / 2,
+            Self::Disconnected | Self::Hanging => CHECKS_PER_TIMEOUT / 2,
             Self::Late | Self::Leaderless => 3 * CHECKS_PER_TIMEOUT,
         }
     }
@@ -115,7 +117,12 @@ impl Shared {
         if reachable <= voters.len() / 2 {
             return Some(Problem::Disconnected);
         }
-        if self.is_lease_expired(lease) {
+        let can_sync = |id: &&u64| **id == own || (connected.contains(id) && !self.has_hanging_disk(**id));
+        if voters.iter().filter(can_sync).count() <= voters.len() / 2 {
+            return Some(Problem::Hanging);
+        }
+        // A former leader can't step down while its own disk hangs. `disk_stall` has logged that cause.
+        if self.is_lease_expired(lease) && self.log.stuck_for() < self.hang_time() {
             return Some(Problem::Late);
         }
         self.view.leader().is_none().then_some(Problem::Leaderless)
@@ -136,6 +143,10 @@ impl Shared {
             Problem::Disconnected => warn!(
                 voters = states,
                 needed, "quorum is lost: writes and linearizable reads wait until enough voters can be reached"
+            ),
+            Problem::Hanging => warn!(
+                voters = states,
+                needed, "no write can commit: the quorum needs a voter whose disk hangs"
             ),
             Problem::Late => warn!(
                 voters = states,
@@ -167,6 +178,7 @@ impl Shared {
             let state = match (last_response(id), self.timings.latency_of(*id)) {
                 _ if *id == own => "this member".to_owned(),
                 _ if !connected.contains(id) => "no connection".to_owned(),
+                _ if self.has_hanging_disk(*id) => "its disk hangs".to_owned(),
                 (None, _) => "connected".to_owned(),
                 (Some(at), _) if at.elapsed() > self.election_timeout => {
                     format!("silent for {} ms", at.elapsed().as_millis())

@@ -7,7 +7,7 @@ mod cpu;
 mod disk;
 mod episodes;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_raft::Node;
 use quorate_runtime::metrics::{Kind, Page};
+use quorate_types::Error;
 use quorate_types::proto::inspectpb as pb;
 use quorate_types::proto::quorate::peer::Delays;
 use tracing::{error, info};
@@ -23,6 +24,7 @@ use self::cpu::Cpu;
 use self::disk::Disk;
 use self::episodes::Episodes;
 use super::cause::{Evidence, Peer, Roster};
+use crate::hanging_disks;
 
 /// A member whose sync takes this long is unhealthy. `quoratectl status`, the console and an alert have the same limit.
 pub const HUNG_SYNC: Duration = Duration::from_secs(10);
@@ -71,10 +73,10 @@ impl Conditions {
         let conditions = Arc::<Self>::default();
         let weak = Arc::downgrade(&conditions);
         std::thread::Builder::new().name("cpu-monitor".into()).spawn(move || {
-            let mut was_hung = false;
+            let mut hang = None;
             while let Some(conditions) = weak.upgrade() {
                 let pause = conditions.cpu.tick();
-                was_hung = conditions.report_hung_sync(was_hung);
+                hang = conditions.report_hang(hang);
                 drop(conditions);
                 std::thread::sleep(pause);
             }
@@ -100,19 +102,15 @@ impl Conditions {
         self.node().map(|node| node.sync_pending_for()).unwrap_or_default()
     }
 
-    /// Logs each change, because the log's own warning comes only when the sync has ended. Returns whether one hangs.
-    fn report_hung_sync(&self, was_hung: bool) -> bool {
-        let pending = self.pending_sync();
-        let is_hung = pending >= HUNG_SYNC;
-        match (was_hung, is_hung) {
-            (false, true) => error!(
-                ?pending,
-                "a sync of the log hangs, so this member stores no write: check its disk"
-            ),
-            (true, false) => info!("the log syncs again"),
-            _ => {}
+    /// Logs each change, because the warning about a slow sync comes only when it has ended. Returns what hangs now.
+    fn report_hang(&self, before: Option<Error>) -> Option<Error> {
+        let now = self.node().and_then(|node| hanging_disks::own_hang(&node));
+        match now {
+            _ if now == before => {}
+            Some(hang) => error!("{}, so this member stores no write: check its disk", hang.text()),
+            None => info!("the disk syncs again"),
         }
-        is_hung
+        now
     }
 
     /// What this member tells its peers.
@@ -143,6 +141,17 @@ impl Conditions {
         if known.round_trips.len() > ROUND_TRIPS {
             known.round_trips.pop_front();
         }
+    }
+
+    /// The peers whose disk hangs, by their last ping.
+    pub fn hanging_peers(&self) -> BTreeSet<u64> {
+        let hangs = |peer: &PeerCondition| !peer.is_silent() && Duration::from_micros(peer.delays.sync_us) >= HUNG_SYNC;
+        let peers = self.peers.lock();
+        peers
+            .iter()
+            .filter(|(_, peer)| hangs(peer))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Fills in the figures from which [`super::bottlenecks`] are found.

@@ -94,7 +94,7 @@ impl quorate_wal::Observer for Disk {
             ?took,
             "expected-duration" = ?SLOW_SYNC,
             file = %segment.display(),
-            "slow fdatasync: the disk holds up all writes"
+            "slow fdatasync"
         );
     }
 }

@@ -148,6 +148,7 @@ impl Committer {
             return Some(Work::TakeOver(handover));
         }
         if commit {
+            control.commit_began = Some(Instant::now());
             return Some(Work::Commit(self.take(control)));
         }
         if control.stop.is_some() {
@@ -210,6 +211,7 @@ impl Committer {
             if let Some(touched) = &mut control.touched {
                 touched.record(&batch);
             }
+            control.commit_began = None;
             control.durable += batch.len() as u64;
             control.queued_bytes -= bytes;
             control.queued_share -= total(|cost| cost.share);

@@ -77,6 +77,8 @@ pub(super) struct Control {
     pub in_use: u64,
     /// When the oldest change in the queue arrived.
     pub oldest: Option<Instant>,
+    /// When the commit in progress began.
+    pub commit_began: Option<Instant>,
     /// Changes pushed, and changes durable, since the start.
     pub pushed: u64,
     pub durable: u64,

@@ -26,13 +26,15 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
         lineage: source.lineage,
         cluster_id: source.cluster_id,
     };
-    let mut responses = client.stream(follow).await.map_err(Error::of_source)?;
+    let unavailable = |text| Error::Source(Status::unavailable(text));
+    let opened = timeout(SILENCE_TIMEOUT, client.stream(follow)).await;
+    let opened = opened.map_err(|_| unavailable("the member has not begun to send changes"))?;
+    let mut responses = opened.map_err(Error::of_source)?;
     let mut users = Records::default();
     let mut v2_users = Records::default();
     let mut changes = Changes::default();
     let mut needs_remaining_times = request.purpose != Purpose::Follow;
     loop {
-        let unavailable = |text| Error::Source(Status::unavailable(text));
         let response = timeout(SILENCE_TIMEOUT, responses.message()).await;
         let response = response.map_err(|_| unavailable("the member has stopped sending changes"))?;
         let response = response.map_err(Error::of_source)?;

@@ -7,7 +7,7 @@ use crate::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
 use crate::bootstrap::conversion::{self, Switched};
 use crate::bootstrap::peers::Membership;
 use crate::bootstrap::startup_status::StartupStatus;
-use crate::latency::conditions::HUNG_SYNC;
+use crate::hanging_disks;
 use crate::member::Member;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
@@ -15,7 +15,7 @@ use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
-use quorate_types::{ClusterId, Code, Error, MemberId, Status, version};
+use quorate_types::{ClusterId, Error, MemberId, Status, version};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -187,9 +187,7 @@ impl NodeState for State {
         Box::pin(async {
             let member = self.member().ok_or(Error::Timeout)?;
             // A read needs no sync, so it would succeed although no write does.
-            if member.node.sync_pending_for() >= HUNG_SYNC {
-                return Err(Status::new(Code::Unavailable, "a sync of the log hangs"));
-            }
+            hanging_disks::check_health(member)?;
             member.linearize().await?;
             probe(member)
         })
@@ -299,7 +297,7 @@ impl NodeState for State {
             leader: raft.leader.map(|leader| MemberId(leader).to_string()),
             is_learner: member.is_learner(),
             differs: member.node.is_quarantined(),
-            disk_hangs: member.node.sync_pending_for() >= HUNG_SYNC,
+            disk_hangs: hanging_disks::own_hang(&member.node).is_some(),
             committed_index: raft.committed,
             alarms,
             version: version::QUORATE_VERSION,

@@ -3,6 +3,7 @@
 use super::{decode, decode_command, mismatched, range, reply};
 use crate::access;
 use crate::defragment;
+use crate::hanging_disks;
 use crate::member::Member;
 use bytes::Bytes;
 use quorate_datadir::export;
@@ -24,6 +25,7 @@ pub fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Resul
     if raft.leader.is_none() {
         errors.push(Error::NoLeader.text().to_owned());
     }
+    errors.extend(hanging_disks::own_hang(&member.node).map(|hang| hang.text().to_owned()));
     let text = |alarm: &pb::AlarmMember| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name());
     errors.extend(member.store.alarms().iter().map(text));
     reply(&pb::StatusResponse {
@@ -121,6 +123,7 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
 pub async fn hash(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::HashRequest, _) = decode_command(member, caller, Method::MaintenanceHash, message)?;
     let begun = Instant::now();
+    hanging_disks::await_disk(&member.node).await?;
     let ((hash, revision), _slot) = range::run_blocking(member, export::hash).await?;
     member.counts.hash_took.observe(begun.elapsed().as_secs_f64());
     access::recheck(member, caller, Method::MaintenanceHash, &request, &principal)?;

@@ -2,7 +2,7 @@
 
 use super::{decode, decode_command, reply};
 use crate::member::Member;
-use crate::{access, standby};
+use crate::{access, hanging_disks, standby};
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
@@ -107,6 +107,7 @@ pub async fn follow(
         Ok(())
     };
     check_source().await?;
+    hanging_disks::await_disk(&member.node).await?;
     let store = member.store.clone();
     let journal_bytes = member.memory_quota.journal_bytes();
     let opened = tokio::task::spawn_blocking(move || store.feed(start, journal_bytes, now_ms)).await;

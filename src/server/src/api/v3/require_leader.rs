@@ -1,5 +1,7 @@
-//! Ends streams whose clients prefer an error to waiting without a leader.
+//! Ends streams whose clients prefer an error to waiting without a leader. A member whose disk hangs ends them too,
+//! because it soon applies nothing more. Their clients then move to another member.
 
+use crate::hanging_disks;
 use crate::member::Member;
 use quorate_types::{Error, Status};
 use std::time::Duration;
@@ -9,7 +11,8 @@ const LEADER_LOST_ELECTIONS: u32 = 3;
 
 /// Waits until the leader is lost, and returns the error for the client.
 pub async fn lost(member: &Member) -> Status {
-    missing(|| member.node.leader().is_none(), member.limits.election_timeout).await;
+    let is_cut_off = || member.node.leader().is_none() || hanging_disks::own_hang(&member.node).is_some();
+    missing(is_cut_off, member.limits.election_timeout).await;
     Error::NoLeader.into()
 }
 

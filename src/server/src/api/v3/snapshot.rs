@@ -10,6 +10,7 @@
 //! it. So a client that reads too slowly loses the call.
 
 use crate::access;
+use crate::hanging_disks;
 use crate::member::Member;
 use crate::standby;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -45,6 +46,7 @@ pub async fn send(
     let request = pb::SnapshotRequest::decode(message).map_err(transport::bad_stream_message)?;
     let principal = access::admit(member, caller, Method::MaintenanceSnapshot, &request).await?;
     standby::check_current(&member.store)?;
+    hanging_disks::await_disk(&member.node).await?;
     let _held = member.memory.reserve(HELD_BYTES).await?;
     let begun = Instant::now();
     let (parts, mut written) = mpsc::channel(PIECES_WAITING);
