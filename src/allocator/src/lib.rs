@@ -1,7 +1,7 @@
 //! The allocator of the node's process: mimalloc, which takes less CPU per call than the system's.
 //!
 //! By default mimalloc keeps freed memory for a second before it returns it to the kernel. Under load that doubles the
-//! node's memory, so [`shorten_purge_delay`] shortens the time.
+//! node's memory, so [`shorten_purge_delay`] shortens the time. Its large pages are disabled in `.cargo/config.toml`.
 
 pub use mimalloc::MiMalloc;
 
@@ -42,6 +42,15 @@ mod tests {
     fn delay() -> std::ffi::c_long {
         // SAFETY: the call only reads a number.
         unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }
+    }
+
+    /// With large pages, a block of this size would come from the size class of 112 KiB.
+    #[test]
+    fn large_pages_are_disabled() {
+        // SAFETY: the call only computes a number.
+        #[allow(unsafe_code)]
+        let size = unsafe { libmimalloc_sys::mi_good_size(100 << 10) };
+        assert_ne!(size, 112 << 10, "the build lacks the settings of .cargo/config.toml");
     }
 
     /// A later version of mimalloc may use this number for another setting.
