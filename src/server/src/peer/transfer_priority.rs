@@ -1,11 +1,13 @@
 //! Decides what a snapshot transfer may take from the clients.
 //!
 //! While a transfer runs, the leader can't purge its log, nor reuse the pages of the store that the snapshot reads. So
-//! the busier the cluster is, the more a slow transfer costs.
+//! the busier the cluster is, the more a slow transfer costs. Even an idle cluster lacks a member meanwhile, and perhaps
+//! its quorum, so a host without spare CPU time must not starve the transfer.
 //!
 //! ```text
-//!   spare CPU time only ── the backlog reaches 2 MiB ──► urgent: both members work at normal priority, and the leader
-//!                                                        limits writes by the transfer's rate and its free disk space
+//!   spare CPU time only ─┬─ less than 16 MiB in a second ──► urgent: both members work at normal priority
+//!                        └─ the backlog reaches 2 MiB ─────► urgent, and the leader limits writes by the transfer's
+//!                                                            rate and its free disk space
 //! ```
 
 use quorate_raft::peer::Backlog;
@@ -22,6 +24,9 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 const URGENT_BACKLOG_BYTES: u64 = 2 << 20;
+
+/// A slow link also keeps a transfer below this rate. Such a transfer needs little CPU time, whatever its priority.
+const STARVED_BYTES_PER_SEC: u64 = 16 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -96,6 +101,9 @@ pub(super) async fn watch_backlog(
     let mut transfer_rate = Rate::default();
     while backlog.bytes() < URGENT_BACKLOG_BYTES {
         transfer_rate.record(sent_bytes.load(Ordering::Relaxed));
+        if transfer_rate.is_starved() {
+            urgency.raise();
+        }
         sleep(POLL_INTERVAL).await;
     }
     urgency.raise();
@@ -158,6 +166,10 @@ impl Rate {
         let ends = self.counts.front().zip(self.counts.back());
         ends.map_or(0, |(oldest, newest)| newest - oldest)
     }
+
+    fn is_starved(&self) -> bool {
+        self.counts.len() > POLLS_PER_SEC && self.per_sec() < STARVED_BYTES_PER_SEC
+    }
 }
 
 /// The least free space of the directories. `None`: no file system reports it.
@@ -190,6 +202,18 @@ mod tests {
         assert_eq!(rate.per_sec(), 1000);
         (0..POLLS_PER_SEC).for_each(|_| rate.record(3000));
         assert_eq!(rate.per_sec(), 0);
+    }
+
+    #[test]
+    fn a_transfer_is_starved_only_after_a_whole_slow_second() {
+        let is_starved = |polls: u64, bytes_per_poll: u64| {
+            let mut rate = Rate::default();
+            (0..=polls).for_each(|poll| rate.record(poll * bytes_per_poll));
+            rate.is_starved()
+        };
+        assert!(!is_starved(9, 0));
+        assert!(is_starved(10, MIB));
+        assert!(!is_starved(10, 2 * MIB));
     }
 
     #[tokio::test]
