@@ -9,33 +9,67 @@ on:
 permissions:
   contents: read
 
+# Each step of tests/release-check has its own job, because together they take longer than a job may run.
 jobs:
-  check:
+  build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 120
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade tests build earlier releases
           persist-credentials: false
-      # A repeated run for the same commit continues with the steps that have not passed.
-      - uses: actions/cache/restore@v4
+      - id: list
+        run: |
+          steps=$(tests/release-check --help | sed -n 's/^Steps: build //p' | jq -cR 'split(" ")')
+          echo "steps=$steps" >>"$GITHUB_OUTPUT"
+      - uses: ./.github/actions/release-check-step
         with:
-          path: target/release-check
-          key: release-results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: release-results-${{ github.sha }}-
-      - uses: ./.github/actions/run
-        with:
-          cache: release-check
-          # It ends before the job does, so that its results are saved.
-          commands: timeout 320m tests/release-check
-      - uses: actions/cache/save@v4
-        if: always()
-        with:
-          path: target/release-check
-          key: release-results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
+          step: build
+      # An artifact does not keep the modes of its files.
+      - run: tar -cf release.tar "target/release-check/$GITHUB_SHA"/{build.result,dist,programs}
       - uses: actions/upload-artifact@v4
-        if: always()
         with:
-          name: release-check-${{ github.run_attempt }}
-          path: target/release-check/*/*.log
+          name: release-under-test
+          path: release.tar
+          overwrite: true
+
+  step:
+    name: ${{ matrix.step }}
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.build.outputs.steps) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: release-under-test
+      - run: tar -xf release.tar && rm release.tar
+      - uses: ./.github/actions/release-check-step
+        with:
+          step: ${{ matrix.step }}
+
+  table:
+    needs: step
+    if: ${{ !cancelled() }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: release-check-*
+          merge-multiple: true
+          path: target/release-check/${{ github.sha }}
+      - run: tests/release-check --table
