@@ -214,28 +214,28 @@ fn the_runbook_has_each_alert_and_each_reason() {
     }
     // In these files, each text of one capitalised word is a condition, a reason, or a word of Kubernetes.
     let files = [
-        "plan/conditions",
-        "plan/problems",
-        "reconcile/error",
-        "reconcile/load",
-        "reconcile/round",
-        "reconcile/rotation",
+        "planner/src/plan/conditions",
+        "planner/src/plan/problems",
+        "controller/src/reconcile/error",
+        "controller/src/reconcile/load",
+        "controller/src/reconcile/round",
+        "controller/src/reconcile/rotation",
     ];
     let tasks = [
-        "execute/status",
-        "plan/tasks",
-        "plan/tasks/consent",
-        "plan/tasks/recovery",
-        "plan/tasks/restore",
-        "plan/tasks/switch",
-        "progress",
-        "tasks/backup",
-        "tasks/backup/jobs",
-        "tasks/user",
+        "controller/src/execute/status",
+        "planner/src/plan/tasks",
+        "planner/src/plan/tasks/consent",
+        "planner/src/plan/tasks/recovery",
+        "planner/src/plan/tasks/restore",
+        "planner/src/plan/tasks/switch",
+        "planner/src/progress",
+        "controller/src/tasks/backup",
+        "controller/src/tasks/backup/jobs",
+        "controller/src/tasks/user",
     ];
     let mut missing = BTreeSet::new();
     for file in files.iter().chain(&tasks) {
-        let source = std::fs::read_to_string(format!("{ROOT}/src/controller/src/{file}.rs")).unwrap();
+        let source = std::fs::read_to_string(format!("{ROOT}/src/{file}.rs")).unwrap();
         let is_word = |text: &&str| text.starts_with(char::is_uppercase) && text.chars().all(char::is_alphabetic);
         let words = source.split('"').filter(is_word).map(|word| format!("`{word}`"));
         missing.extend(words.filter(|word| !runbook.contains(word) && !normal.contains(word)));

@@ -63,7 +63,7 @@ pub async fn check(
         return Err(taken.into());
     }
     match bootstrap_guard::leftovers(namespace, &cluster).await? {
-        Leftovers::Claims(kept) => Ok(bootstrap_guard::founders(replicas(owner), &kept)),
+        Leftovers::Claims(kept) => Ok(quorate_planner::volumes::founders(replicas(owner), &kept)),
         Leftovers::StaleBinding => Err(Error::StaleBinding(names::binding_map(&cluster.name))),
     }
 }

@@ -19,13 +19,6 @@ use crate::objects::{Cluster, names};
 use crate::observe::Resources;
 use crate::{layout, ownership};
 
-/// The number of founders of a new StatefulSet. `kept`: the ordinals that have a claim already.
-pub fn founders(requested: u32, kept: &[Ordinal]) -> u32 {
-    kept.iter()
-        .map(|ordinal| ordinal.0 + 1)
-        .fold(requested.max(1), u32::max)
-}
-
 /// The objects that an earlier cluster of the same name has left.
 pub enum Leftovers {
     /// The ordinals that have a claim. Empty at a fresh start.

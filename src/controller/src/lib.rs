@@ -7,7 +7,7 @@
 //!                                      └─ kubernetes, members ─────┘
 //! ```
 //!
-//! * [`facts`], [`plan`] — the facts, and what to do about them. Pure, and checked by exhaustive search;
+//! * [`facts`], [`plan`] — the facts, and what to do about them. They belong to the package `planner`;
 //! * [`observe`], [`execute`] — collect the facts, and carry out one action;
 //! * [`crd`], [`objects`], [`apply`], [`pvc_cleanup`] — `QuorateCluster`, and the objects that it stands for;
 //! * [`tasks`] — backups and users; [`progress`] — their state; [`volumes`] — volume growth;
@@ -31,7 +31,6 @@ pub mod conditions;
 pub mod crd;
 pub mod events;
 pub mod execute;
-pub mod facts;
 pub mod health;
 pub mod kubernetes;
 pub mod layout;
@@ -41,8 +40,6 @@ pub mod metrics;
 pub mod objects;
 pub mod observe;
 pub mod ownership;
-pub mod plan;
-pub mod progress;
 pub mod pvc_cleanup;
 pub mod rbac;
 pub mod reconcile;
@@ -54,4 +51,5 @@ pub mod volumes;
 pub mod watch;
 
 pub use quorate_pki::secrets as certificates;
+pub use quorate_planner::{facts, plan, progress};
 pub use run::main;

@@ -1,11 +1,10 @@
 //! Finds volumes that are lost for good, because they are local to a Node that the user has marked as out of service,
-//! or that has been missing for [`MISSING_NODE_GRACE`]. A Node that is only not ready proves nothing.
+//! or that has been missing [for long](is_node_lost). A Node that is only not ready proves nothing.
 //!
 //! Nodes and volumes belong to no namespace. A controller that is limited to some namespaces may not read them, and
 //! then knows of no lost volume.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use k8s_openapi::api::core::v1::{
@@ -13,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
+use quorate_planner::volumes::is_node_lost;
 use tokio::time::Instant;
 
 use super::resources::{self, Resources};
@@ -21,10 +21,6 @@ use crate::kubernetes::{Error, ErrorKind, with_timeout};
 
 /// The taint by which users say that a Node won't come back soon, or not with its disks.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-
-/// How long a Node may be missing. A kubelet registers its Node again when it restarts, with all disks. Kubernetes
-/// waits at least 40 seconds before it deletes the pods of a missing Node, so this delays a replacement little.
-pub const MISSING_NODE_GRACE: Duration = Duration::from_secs(45);
 
 /// How the labels end by which storage drivers name one Node, as in `topology.topolvm.io/node` and
 /// `openebs.io/nodename`.
@@ -41,11 +37,6 @@ enum NodeState {
     Usable,
     OutOfService,
     Missing,
-}
-
-/// Whether a Node that has been missing for this long counts as lost.
-pub fn is_node_lost(missing_for: Duration) -> bool {
-    missing_for >= MISSING_NODE_GRACE
 }
 
 impl MissingNodes {

@@ -11,11 +11,11 @@ mod model;
 mod search;
 mod users;
 
-use quorate_controller::facts::World;
-use quorate_controller::facts::tasks::{
+use quorate_planner::facts::World;
+use quorate_planner::facts::tasks::{
     Consent, Contents, JobState, NO_CLUSTER, Request, Restore as RestoreRequest, Stage, TaskPhase,
 };
-use quorate_controller::plan::{Action, Plan, TaskAction, plan};
+use quorate_planner::plan::{Action, Plan, TaskAction, plan};
 
 use self::model::{Event, FOUNDED, Model, SLOTS};
 use self::search::{Planner, Search};

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_controller::facts::Uid;
-use quorate_controller::facts::tasks::{Binding, DataId, Job, JobState, NO_CLUSTER, Task};
-use quorate_controller::plan::TaskAction;
+use quorate_planner::facts::Uid;
+use quorate_planner::facts::tasks::{Binding, DataId, Job, JobState, NO_CLUSTER, Task};
+use quorate_planner::plan::TaskAction;
 use quorate_types::{ClusterId, Lineage};
 
 pub const SLOTS: usize = 3;

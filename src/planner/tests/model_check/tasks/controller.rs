@@ -1,10 +1,10 @@
 //! What the controller sees of the model, and the effects of its plan.
 
-use quorate_controller::facts::tasks::{Binding, Consent, Contents, Job, JobState, Request, Tasks};
-use quorate_controller::facts::{
+use quorate_planner::facts::tasks::{Binding, Consent, Contents, Job, JobState, Request, Tasks};
+use quorate_planner::facts::{
     self, Claim, LastEntry, Member, MemberState, Membership, Node, Ordinal, Owner, Phase, Records, Serving, Uid, World,
 };
-use quorate_controller::plan::{Action, TaskAction, Update};
+use quorate_planner::plan::{Action, TaskAction, Update};
 use quorate_types::{ClusterId, MemberId};
 
 use super::model::{Data, Model, Pod, Process, SLOTS, pod_uid};

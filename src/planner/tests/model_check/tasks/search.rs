@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use quorate_controller::facts::World;
-use quorate_controller::plan::{Action, Plan};
+use quorate_planner::facts::World;
+use quorate_planner::plan::{Action, Plan};
 
 use super::model::{Checked, Event, Model, SLOTS};
 use super::users::Disturbance;

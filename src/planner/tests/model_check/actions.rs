@@ -1,7 +1,7 @@
 //! Applies the controller's actions to a model, and detects those that must never happen.
 
-use quorate_controller::facts::Ordinal;
-use quorate_controller::plan::Action;
+use quorate_planner::facts::Ordinal;
+use quorate_planner::plan::Action;
 
 use crate::model::{Claim, Disk, Health, Mark, Model, ModelSlot, Owner, Pod, Row, majority};
 use crate::observer::ordinal_of;

@@ -1,7 +1,7 @@
 //! Controllers with a bug. The search must find each of them, or it proves nothing.
 
-use quorate_controller::facts::{MemberState, Membership, Ordinal, Owner, Serving, World};
-use quorate_controller::plan::{Action, decide};
+use quorate_planner::facts::{MemberState, Membership, Ordinal, Owner, Serving, World};
+use quorate_planner::plan::{Action, decide};
 
 use crate::rules::{REAL, Rules};
 

@@ -1,6 +1,6 @@
 //! Disasters of a cluster as a whole: it is installed again, loses several volumes, or is forced to go on.
 
-use quorate_controller::facts::Ordinal;
+use quorate_planner::facts::Ordinal;
 
 use crate::model::{Claim, Disk, MAX, Mark, Model, ModelSlot, Owner, Pod, Row};
 use crate::rules::Rules;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_controller::facts;
-use quorate_controller::facts::{
+use quorate_planner::facts;
+use quorate_planner::facts::{
     Alarm, Claim, History, LeaderPriority, ListedMember, Member, MemberState, Membership, Naming, Node, Ordinal, Phase,
     Pod, Records, Serving, Slot, Uid, World,
 };

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_controller::bootstrap_guard;
-use quorate_controller::facts::{Ordinal, World};
-use quorate_controller::observe::lost_volumes;
-use quorate_controller::plan::{self, Action};
+use quorate_planner::facts::{Ordinal, World};
+use quorate_planner::plan::{self, Action};
+use quorate_planner::volumes;
 
 #[derive(Clone, Copy)]
 pub struct Rules {
@@ -20,7 +19,7 @@ pub struct Rules {
 
 pub const REAL: Rules = Rules {
     decide: plan::decide,
-    founders: bootstrap_guard::founders,
-    is_node_lost: lost_volumes::is_node_lost,
+    founders: volumes::founders,
+    is_node_lost: volumes::is_node_lost,
     claims_own_binding: true,
 };

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_controller::facts::Uid;
-use quorate_controller::facts::tasks::{
+use quorate_planner::facts::Uid;
+use quorate_planner::facts::tasks::{
     Binding, Consent, JobState, Placement, Request, Restore as RestoreRequest, Task, TaskPhase,
 };
 
