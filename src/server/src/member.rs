@@ -10,6 +10,7 @@ use crate::latency::steps::Step;
 use crate::metrics::operation_counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
+use crate::quota::NospaceProposal;
 use crate::quota::memory::MemoryQuota;
 use crate::request_limits::RequestLimits;
 use crate::tenants::Tenants;
@@ -31,7 +32,7 @@ use quorate_store::watch::Hub;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, watch};
 
@@ -101,7 +102,7 @@ pub struct Member {
     pub defragmentation: Arc<Mutex<()>>,
     /// Whether the gRPC health service reports "serving".
     pub serving: watch::Sender<bool>,
-    pub raising_nospace: AtomicBool,
+    pub nospace_proposal: NospaceProposal,
     pub memory_quota: MemoryQuota,
     pub tenants: Tenants,
 }
@@ -132,7 +133,6 @@ impl Member {
         users.tokens.bind_to(node.clone(), handshake.clone());
         let store = node.store().clone();
         let large_reads = Arc::new(Semaphore::new(LARGE_READS));
-        let raising_nospace = AtomicBool::new(false);
         let serving = watch::Sender::new(!node.is_quarantined());
         Self {
             id: identity.member,
@@ -159,7 +159,7 @@ impl Member {
             inspections: Arc::new(Semaphore::new(INSPECTIONS)),
             defragmentation: Arc::default(),
             serving,
-            raising_nospace,
+            nospace_proposal: NospaceProposal::default(),
             memory_quota: MemoryQuota::new(plan),
         }
     }

@@ -11,19 +11,27 @@ use crate::member::Member;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::{Error, Status};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 /// How often the size is compared with the quota.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The one proposal of the alarm that all refused requests wait for.
+#[derive(Default)]
+pub struct NospaceProposal {
+    is_in_flight: AtomicBool,
+    ended: Notify,
+}
+
 impl Member {
     /// Refuses a request that would take the store over its quota, and raises the alarm that makes all members refuse
     /// writes. Requests with cost 0 pass, because only they can free space. They are refused later if the log is almost
     /// full.
-    pub fn check_quota(self: &Arc<Self>, cost: u64) -> Result<(), Status> {
+    pub async fn check_quota(self: &Arc<Self>, cost: u64) -> Result<(), Status> {
         if cost == 0 {
             return Ok(());
         }
@@ -36,15 +44,28 @@ impl Member {
         if self.store.quota_used_bytes().saturating_add(cost) < quota {
             return Ok(());
         }
-        self.raise_nospace();
+        // Boxed, so that the future of each write stays small.
+        Box::pin(self.raise_nospace()).await;
         Err(Error::NoSpace.into())
     }
 
-    fn raise_nospace(self: &Arc<Self>) {
+    /// Returns when this member has applied the alarm, or when its proposal has failed. Otherwise a refused client
+    /// could list no alarm, free space, and then find its writes refused by an alarm that it has not disarmed.
+    async fn raise_nospace(self: &Arc<Self>) {
+        // Created first, so that it can't miss the end of a proposal that another request has made.
+        let ended = self.nospace_proposal.ended.notified();
         let raised = |alarm: &AlarmMember| alarm.member_id == self.id.0 && alarm.alarm() == AlarmType::Nospace;
-        if self.store.alarms().iter().any(raised) || self.raising_nospace.swap(true, Ordering::AcqRel) {
+        if self.store.alarms().iter().any(raised) {
             return;
         }
+        if !self.nospace_proposal.is_in_flight.swap(true, Ordering::AcqRel) {
+            self.propose_nospace();
+        }
+        ended.await;
+    }
+
+    /// The proposal has its own task, because the client may cancel its request.
+    fn propose_nospace(self: &Arc<Self>) {
         warn!(
             quota_bytes = self.limits.quota_bytes,
             "quota exceeded; raising the NOSPACE alarm"
@@ -52,7 +73,8 @@ impl Member {
         let member = self.clone();
         tokio::spawn(async move {
             let _ = member.set_alarm(member.id.0, AlarmType::Nospace, true).await;
-            member.raising_nospace.store(false, Ordering::Release);
+            member.nospace_proposal.is_in_flight.store(false, Ordering::Release);
+            member.nospace_proposal.ended.notify_waiters();
         });
     }
 }

@@ -28,6 +28,25 @@ fn serve(cluster: &Cluster, members: &[usize]) {
     }
 }
 
+/// A refused client may list the alarms at once, and then disarms only those. etcd's `TestAlarm` does.
+#[test]
+fn a_write_beyond_the_quota_is_refused_only_after_the_alarm_is_raised() {
+    requires!(Procfs);
+    let _permit = concurrency::shared();
+    let options = Cluster::of(&binary()).members(3).with_links();
+    let mut cluster = options.flag("--quota-backend-bytes=100000").start();
+    cluster.wait_leader();
+    cluster.links().delay_all(millis(100), Duration::ZERO);
+    for member in 0..3 {
+        let client = cluster.client_of(&[member]).without_retries();
+        let refused = wait_for(async move { client.put("key", vec![b'v'; 200_000]).await.unwrap_err() });
+        assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
+        let alarm = format!("memberID:{} alarm:NOSPACE ", cluster.member_id(member));
+        let errors = cluster.status(member).unwrap().errors;
+        assert!(errors.contains(&alarm), "{errors:?}");
+    }
+}
+
 /// Each round trip takes three heartbeat intervals: for heartbeats, votes, forwarded writes and read barriers.
 #[test]
 fn members_300_ms_apart_elect_and_serve() {

@@ -189,7 +189,8 @@ impl V2 {
         if member.store.level() < V2_KNOWN && !Box::pin(member.reach_level(V2_KNOWN)).await? {
             return Err(Error::NotCapable.into());
         }
-        member.check_quota(if write.grows { write.bytes as u64 + 1 } else { 0 })?;
+        let cost = if write.grows { write.bytes as u64 + 1 } else { 0 };
+        member.check_quota(cost).await?;
         let _guard = match &self.registry {
             Some(registry) => Box::pin(registry.check_write(member, &write.command)).await?,
             None => None,

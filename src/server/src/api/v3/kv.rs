@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub async fn put(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let size = message.len();
     let (request, principal): (pb::PutRequest, _) = decode_command(member, caller, Method::KvPut, message)?;
-    member.check_quota(validate::put_cost(&request))?;
+    member.check_quota(validate::put_cost(&request)).await?;
     validate::put(&request)?;
     member.check_size(size, &principal)?;
     let outcome = member.propose(&principal, &Command::Put(request)).await?;
@@ -69,7 +69,7 @@ pub async fn write_txn(
         validated?;
     }
     let principal = access::check(member, caller, Method::KvTxn, &request)?;
-    member.check_quota(validate::txn_cost(&request))?;
+    member.check_quota(validate::txn_cost(&request)).await?;
     validated?;
     member.check_size(size, &principal)?;
     let outcome = member.propose(&principal, &Command::Txn(request)).await?;

@@ -42,7 +42,7 @@ pub async fn granted(
     principal: &Principal,
     request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
-    member.check_quota(validate::LEASE_COST)?;
+    member.check_quota(validate::LEASE_COST).await?;
     let ttl_secs = lease_ttl(request.ttl, member.limits.lease_ttl_min_secs)?;
     loop {
         let id = if request.id == 0 { random_id() } else { request.id };

@@ -68,7 +68,7 @@ pub async fn replicate(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
         None => return Err(Error::InvalidChanges.into()),
         Some(Step::Part(part)) => {
             member.check_size(request.encoded_len(), &principal)?;
-            member.check_quota(part.data.len() as u64)?;
+            member.check_quota(part.data.len() as u64).await?;
         }
         Some(_) => {}
     }
