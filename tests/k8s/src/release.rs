@@ -267,15 +267,6 @@ impl Drop for Release {
         let delete = |args: &[&str]| attempt("kubectl", &[&["delete"], args].concat(), "");
         let namespace = self.namespace.as_str();
         let kind = self.kind;
-        // A backup's pod would write to the store of the next step. The kind may not be installed.
-        let _ = delete(&[
-            "quoratebackups",
-            "--all",
-            "--namespace",
-            namespace,
-            "--cascade=foreground",
-            "--timeout=60s",
-        ]);
         // Pods first, because Kubernetes would look only once a minute whether those in a deleted namespace have
         // exited.
         let deleted = delete(&[

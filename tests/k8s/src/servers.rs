@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde_json::{Value, json};
 
@@ -12,6 +13,8 @@ use crate::settings::Settings;
 
 const S3: &str = "10.245.0.1:9000";
 pub const ETCD_URL: &str = "http://10.245.0.1:12379";
+
+static S3_SERVERS_STARTED: AtomicU32 = AtomicU32::new(0);
 
 /// Killed when it is dropped.
 pub struct Server {
@@ -55,10 +58,12 @@ impl Server {
 
     /// MinIO with the bucket `backups`.
     pub fn s3(settings: &Settings) -> Self {
+        S3_SERVERS_STARTED.fetch_add(1, Ordering::Relaxed);
         Self::start(settings, "conda/bin/minio", S3, |command, dir| {
             std::fs::create_dir(dir.join("backups")).unwrap();
             command.args(["server", "--quiet", "--address", S3]).arg(dir);
-            command.envs([("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", "correct-key")]);
+            command.env("MINIO_ROOT_USER", s3_user());
+            command.env("MINIO_ROOT_PASSWORD", "correct-key");
             command.envs([
                 ("MINIO_BROWSER", "off"),
                 ("MINIO_UPDATE", "off"),
@@ -99,13 +104,18 @@ pub fn tool_path(settings: &Settings, tool: &str) -> PathBuf {
     settings.scripts.join("../../../target/tools").join(tool)
 }
 
-/// The entries of a Secret for [`Server::s3`].
+/// Each server has its own user, because a backup's pod of the step before can still be running, and would write to it.
+fn s3_user() -> String {
+    format!("tester-{}", S3_SERVERS_STARTED.load(Ordering::Relaxed))
+}
+
+/// The entries of a Secret for the latest [`Server::s3`].
 pub fn s3_credentials(key: &str) -> Value {
     json!({
         "AWS_ENDPOINT": format!("http://{S3}"),
         "AWS_ALLOW_HTTP": "true",
         "AWS_REGION": "us-east-1",
-        "AWS_ACCESS_KEY_ID": "tester",
+        "AWS_ACCESS_KEY_ID": s3_user(),
         "AWS_SECRET_ACCESS_KEY": key,
     })
 }
