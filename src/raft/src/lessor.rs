@@ -303,8 +303,13 @@ impl Lessor {
         }
     }
 
-    /// A remainder that the leader of `term` had proposed was applied.
-    pub fn checkpoint_applied(&self, term: u64, checkpointed: Remainder) {
+    /// A remainder that the leader of `term` had proposed was applied, in an entry of `entry_term`.
+    pub fn checkpoint_applied(&self, term: u64, entry_term: u64, checkpointed: Remainder) {
+        // The store ignores it, so a reset has left the remainder in the log. This member no longer leads in `term`,
+        // and renewals wait until it has noticed that.
+        if entry_term != term {
+            return;
+        }
         let mut state = self.state.lock();
         let Some(leading) = state.as_mut().filter(|leading| leading.term == term) else {
             return;

@@ -165,7 +165,7 @@ impl StateMachine {
         self.listeners.observer.applied(&ops, &self.outcomes, ended - begun);
         self.listeners.observer.applied_batch(batch, ended - begun);
         for (change, outcome) in leases.into_iter().zip(&self.outcomes) {
-            change.notify(&self.listeners.lessor, outcome);
+            change.notify(&self.listeners.lessor, at.term, outcome);
             if matches!(outcome.result, Ok(Reply::Promoted)) {
                 self.listeners.lessor.promoted(|| StoredLease::expiring_in(&self.store));
             }
@@ -319,18 +319,16 @@ impl LeaseChange {
         }
     }
 
-    fn notify(self, lessor: &Lessor, outcome: &Outcome) {
+    fn notify(self, lessor: &Lessor, entry_term: u64, outcome: &Outcome) {
         match (self, &outcome.result) {
             (Self::Grant, Ok(Reply::LeaseGrant { id, ttl_secs })) => lessor.granted(*id, *ttl_secs),
             // A revocation from another term than its entry's has no effect. Its reply is `Done`, which does not match
             // here.
             (Self::Revoke { id }, Ok(Reply::LeaseRevoke)) => lessor.revoked(id),
-            // A checkpoint from another term has no effect either, but its reply is the one for all checkpoints. That
-            // does no harm: the lessor of its term has been dropped, or can confirm no renewal any more.
             (Self::Checkpoint { term, remainders }, Ok(_)) => {
                 remainders
                     .into_iter()
-                    .for_each(|checkpointed| lessor.checkpoint_applied(term, checkpointed));
+                    .for_each(|checkpointed| lessor.checkpoint_applied(term, entry_term, checkpointed));
             }
             _ => {}
         }

@@ -266,17 +266,17 @@ fn remainders_of_long_leases_are_checkpointed() {
     // The election has extended each lease by a second, and the remainder is rounded up.
     assert_eq!(lessor.checkpoints(10), Some((3, vec![left(2, 701), left(3, 601)])));
     assert_eq!(lessor.checkpoints(10), None, "each is named once");
-    lessor.checkpoint_applied(3, left(2, 701));
-    lessor.checkpoint_applied(3, left(3, 601));
+    lessor.checkpoint_applied(3, 3, left(2, 701));
+    lessor.checkpoint_applied(3, 3, left(3, 601));
     clock.advance_ms(1000 * PERIOD - 1);
     assert_eq!(lessor.checkpoints(10), Some((3, vec![left(4, 700)])));
-    lessor.checkpoint_applied(3, left(4, 700));
+    lessor.checkpoint_applied(3, 3, left(4, 700));
     clock.advance_ms(1);
     assert_eq!(lessor.checkpoints(1), Some((3, vec![left(2, 401)])), "in slices");
     assert_eq!(lessor.checkpoints(1), Some((3, vec![left(3, 301)])));
     [left(2, 401), left(3, 301)]
         .into_iter()
-        .for_each(|left| lessor.checkpoint_applied(3, left));
+        .for_each(|left| lessor.checkpoint_applied(3, 3, left));
     clock.advance(PERIOD);
     let ids = |checkpointed: Option<(u64, Vec<Remainder>)>| {
         checkpointed.map(|(_, checkpointed)| checkpointed.iter().map(|left| left.id).collect())
@@ -305,13 +305,19 @@ fn a_remainder_is_reset_before_a_renewal_counts() {
     );
     assert_eq!(lessor.renew(3), Renewal::Reset { term: 3 });
     assert_eq!(lessor.renew(3), Renewal::CheckpointPending, "once is enough");
-    lessor.checkpoint_applied(2, left(3, 0));
+    lessor.checkpoint_applied(2, 3, left(3, 0));
     assert_eq!(
         lessor.renew(3),
         Renewal::CheckpointPending,
         "of another term: it did nothing"
     );
-    lessor.checkpoint_applied(3, left(3, 0));
+    lessor.checkpoint_applied(3, 4, left(3, 0));
+    assert_eq!(
+        lessor.renew(3),
+        Renewal::CheckpointPending,
+        "in an entry of a later term: it did nothing"
+    );
+    lessor.checkpoint_applied(3, 3, left(3, 0));
     assert_eq!(
         lessor.renew(3),
         Renewal::Renewed {

@@ -176,7 +176,7 @@ impl Cluster {
                     lease.remaining_secs = (left.remaining_secs > 0).then_some(left.remaining_secs);
                     self.checkpoints += 1;
                 }
-                self.lessors[by].checkpoint_applied(term, left);
+                self.lessors[by].checkpoint_applied(term, entry, left);
             }
         }
     }

@@ -150,7 +150,7 @@ impl Model {
         }
         let (term, left) = self.in_flight.remove(nth);
         if applied {
-            lessor.checkpoint_applied(term, left);
+            lessor.checkpoint_applied(term, self.term, left);
         } else {
             lessor.checkpoint_failed(term, left.id);
         }
