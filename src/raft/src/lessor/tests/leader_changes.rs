@@ -1,6 +1,6 @@
 //! Checks the promises about leases while the leadership moves between members. Some leaders have not learned yet that
-//! they are deposed, some proposals are applied late or never, and some renewals are acknowledged at the last moment at
-//! which that is allowed.
+//! they are deposed, some proposals are applied late or never, and some renewals are acknowledged long after they have
+//! arrived.
 
 use super::*;
 use proptest::prelude::*;
@@ -9,8 +9,6 @@ use std::collections::BTreeMap;
 
 const MEMBERS: usize = 3;
 const ELECTION_MS: u64 = 1000;
-/// A deposed leader may respond to renewals for this long after the next election, see `node/leadership_check.rs`.
-const LATE_MS: u64 = ELECTION_MS / 2;
 const PERIOD_MS: u64 = 4000;
 /// Longest time between two checks of the deadlines by the leader.
 const SCAN_MS: u64 = 700;
@@ -128,10 +126,11 @@ impl Cluster {
         }
         match renewal {
             Renewal::Renewed { term, .. } => {
+                // A deposed leader acknowledges only renewals that have arrived before the next election, see
+                // `node/leadership_check.rs`. This one has arrived at the last such moment.
                 let next = self.began_ms.range(term + 1..).next();
-                if next.is_none_or(|(_, began_ms)| now_ms < began_ms + LATE_MS) {
-                    lease.promised_ms = lease.promised_ms.max(deadlines);
-                }
+                let arrived_ms = next.map_or(now_ms, |(_, began_ms)| *began_ms);
+                lease.promised_ms = lease.promised_ms.max(arrived_ms + 1000 * lease.ttl_secs as u64);
             }
             Renewal::Reset { term } => {
                 let full = Remainder {
@@ -235,9 +234,9 @@ impl Cluster {
     }
 }
 
-/// No lease expires before its TTL has passed since the last acknowledged renewal, however often the leader changes
-/// (etcd#12528, etcd#15247: deposed leaders revoked live leases). And every lease expires, because each leader adds no
-/// more than the election timeout and the time since the last remainder was checkpointed (etcd#9395).
+/// No lease expires before its TTL has passed since the last acknowledged renewal arrived, however often the leader
+/// changes (etcd#12528, etcd#15247: deposed leaders revoked live leases). And every lease expires, because each leader
+/// adds no more than the election timeout and the time since the last remainder was checkpointed (etcd#9395).
 #[test]
 fn leader_changes_neither_shorten_leases_nor_keep_them() {
     let config = ProptestConfig {
