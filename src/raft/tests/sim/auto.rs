@@ -99,6 +99,8 @@ struct World {
     expected: Mutex<Option<u64>>,
     /// The names that DNS had, from the first state to the present one.
     names: Mutex<Vec<BTreeSet<u64>>>,
+    /// The incarnations of the disks that were lost while no host had data.
+    lost_before_founding: Mutex<BTreeSet<u64>>,
     /// Keys of acknowledged writes.
     written: Mutex<Vec<String>>,
     next_id: AtomicU64,
@@ -133,6 +135,7 @@ impl World {
             cut: Mutex::default(),
             expected: Mutex::default(),
             names: Mutex::new(vec![BTreeSet::new()]),
+            lost_before_founding: Mutex::default(),
             written: Mutex::default(),
             next_id: AtomicU64::new(1),
         })
@@ -349,8 +352,12 @@ impl World {
                 _ if self.may_lose(host).await => {
                     self.crash(host, Crash::Kill);
                     self.note(format_args!("host {host} loses its disk"));
+                    let is_founded = !self.members().is_empty();
                     let mut hosts = self.hosts.lock();
                     let state = hosts.get_mut(&host).unwrap();
+                    if !is_founded {
+                        self.lost_before_founding.lock().extend(state.disk.incarnation);
+                    }
                     state.machine = None;
                     state.disk = Disk::default();
                 }
@@ -407,13 +414,13 @@ impl World {
         self.apply_cuts();
         self.all().into_iter().for_each(|host| self.start(host));
         let healed = Instant::now();
-        let recovers = !self.plan.loses_most;
-        while recovers && !self.is_whole() && healed.elapsed() < RECOVERY {
+        let recovers = || !self.plan.loses_most && !self.was_founded_without_quorum();
+        while recovers() && !self.is_whole() && healed.elapsed() < RECOVERY {
             // A process may start or end once more, by what was already under way.
             self.all().into_iter().for_each(|host| self.start(host));
             sleep(Duration::from_millis(200)).await;
         }
-        if recovers {
+        if recovers() {
             self.verify();
         } else {
             sleep(Duration::from_secs(5)).await;
@@ -422,6 +429,18 @@ impl World {
         [operates, reaps].iter().for_each(JoinHandle::abort);
         self.all().into_iter().for_each(|host| self.crash(host, Crash::Kill));
         self
+    }
+
+    /// A founder can lose its disk while its promise is on the way to another one, which then founds the cluster with
+    /// it. If that happens to half of the founders, the cluster has no quorum from the start, and they must wait.
+    fn was_founded_without_quorum(&self) -> bool {
+        let lost = self.lost_before_founding.lock().clone();
+        let hosts = self.hosts.lock();
+        hosts.values().filter_map(|host| host.machine.as_ref()).any(|machine| {
+            let incarnations = machine.founded_with.values();
+            let lost_founders = incarnations.filter(|incarnation| lost.contains(incarnation)).count();
+            2 * lost_founders as u64 >= self.plan.founders
+        })
     }
 
     fn is_whole(&self) -> bool {
