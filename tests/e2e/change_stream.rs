@@ -8,7 +8,7 @@
 //!   [`backup_lineages`]: restored and unrelated clusters, and the last release;
 //!   [`s3`]: a real object store; [`staging`]: restores beside a running member, as the controller runs them.
 //!
-//! [`history`] generates the writes and compares the states.
+//! [`history`] generates the writes and compares the states. [`proxy`] holds back a command's requests.
 
 mod apiserver;
 mod backup;
@@ -19,6 +19,7 @@ mod history;
 mod inexact;
 mod logins;
 mod migration;
+mod proxy;
 mod s3;
 mod staging;
 mod standby;

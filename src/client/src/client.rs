@@ -189,6 +189,12 @@ impl Client {
         self.shared.pool.failure()
     }
 
+    /// Grows with each new connection. The client reconnects silently, so only this tells that two responses may have come
+    /// from different processes.
+    pub fn connections_opened(&self) -> u64 {
+        self.shared.pool.connections_opened()
+    }
+
     /// The error for a request that has timed out. It starts with the text of etcd's client, because scripts look for
     /// it.
     pub fn timeout_error(&self) -> Status {

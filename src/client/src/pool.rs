@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_runtime::tls::ClientTls;
@@ -48,6 +48,7 @@ pub struct Pool {
     urls: Vec<Url>,
     links: Links,
     round_robin: AtomicUsize,
+    opened: Arc<AtomicU64>,
     /// One task per endpoint, which keeps its connection open. The tasks end with the pool.
     _tasks: JoinSet<()>,
 }
@@ -56,6 +57,7 @@ impl Pool {
     /// Begins to connect to all endpoints. Needs a tokio runtime.
     pub fn new(urls: Vec<Url>, tls: Option<Arc<ClientTls>>, addresses: HashMap<String, IpAddr>) -> Self {
         let links = Arc::new(watch::Sender::new(vec![Link::Dialling; urls.len()]));
+        let opened = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
         for (at, url) in urls.iter().enumerate() {
             let address = addresses.get(&url.host).copied();
@@ -64,18 +66,23 @@ impl Pool {
                 address,
                 tls: tls.clone(),
             };
-            tasks.spawn(maintain_connection(at, target, links.clone()));
+            tasks.spawn(maintain_connection(at, target, links.clone(), opened.clone()));
         }
         Self {
             urls,
             links,
             round_robin: AtomicUsize::new(0),
+            opened,
             _tasks: tasks,
         }
     }
 
     pub fn len(&self) -> usize {
         self.urls.len()
+    }
+
+    pub fn connections_opened(&self) -> u64 {
+        self.opened.load(Ordering::Relaxed)
     }
 
     /// The next open connection. If there is none, waits for one as long as `connect_timeout`, and then says why each
@@ -135,7 +142,7 @@ impl Pool {
 }
 
 /// Keeps a connection to one endpoint open.
-async fn maintain_connection(at: usize, target: Target, links: Links) {
+async fn maintain_connection(at: usize, target: Target, links: Links, opened: Arc<AtomicU64>) {
     let set = |link| links.send_modify(|links| links[at] = link);
     let mut backoff = REDIAL;
     for number in 0.. {
@@ -143,6 +150,8 @@ async fn maintain_connection(at: usize, target: Target, links: Links) {
         match tokio::time::timeout(DIAL_TIMEOUT, connection::open(&target)).await {
             Ok(Ok((channel, closed))) => {
                 let id = (at, number);
+                // Before a request can use the connection.
+                opened.fetch_add(1, Ordering::Relaxed);
                 set(Link::Open(PooledChannel { channel, id }));
                 // A connection that was taken out of use may stay open, for example under a watch.
                 let mut links = links.subscribe();

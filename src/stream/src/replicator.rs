@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::destination::{Destination, Writer};
 use crate::newer_base::NewerBase;
 use crate::owner::{Owner, last_cutover};
-use crate::source::{Purpose, Request, Source, Start};
+use crate::source::{Connection, Purpose, Request, Source, Start};
 use crate::{Error, Reporter, continuity, tables, verify};
 
 /// Changes that may wait for the destination. Most have 256 KiB or less.
@@ -56,8 +56,8 @@ pub struct Replicator<'a> {
     pub(crate) owner: Owner<'a>,
     has_seen_standby: Cell<bool>,
     has_begun: Cell<bool>,
-    /// No stream has failed since the last checkpoint, so the source still has the standby's history.
-    is_connected: Cell<bool>,
+    /// The connection of the last checkpoint, unless a stream has failed since. It leads to the standby's history.
+    proven_on: Cell<Option<Connection>>,
     progress: watch::Sender<Progress>,
 }
 
@@ -78,7 +78,7 @@ impl<'a> Replicator<'a> {
             owner: Owner::new(source, destination, reporter),
             has_seen_standby: false.into(),
             has_begun: false.into(),
-            is_connected: false.into(),
+            proven_on: None.into(),
             progress: watch::Sender::default(),
         }
     }
@@ -147,7 +147,7 @@ impl<'a> Replicator<'a> {
         loop {
             let before = self.progress().checkpoints;
             let Err(error) = self.run_stream(has_gap, purpose).await;
-            self.is_connected.set(false);
+            self.proven_on.set(None);
             if self.progress().checkpoints > before {
                 has_gap = false;
                 backoff.reset();
@@ -189,13 +189,15 @@ impl<'a> Replicator<'a> {
         }
         // Before the standby gets a new writer, because a source that is away must not keep it from being promoted.
         let (newest, _) = self.source.position().await?;
+        let connection = self.source.connection();
+        let is_proven = self.proven_on.get() == Some(connection);
         if self.scope.has_v3 && newest < before.revision {
             return Err(continuity::behind(newest, before.revision));
         }
         if let Some(standby) = before
             .standby
             .filter(|standby| standby.source_index > 0 && !standby.is_promoted)
-            && !self.is_connected.get()
+            && !is_proven
         {
             continuity::check_epoch(self.source, &standby).await?;
         }
@@ -211,7 +213,7 @@ impl<'a> Replicator<'a> {
         {
             return Err(Error::OtherHistory("an earlier comparison has failed".to_owned()));
         }
-        if self.scope.has_v3 && !needs_base && !self.is_connected.get() {
+        if self.scope.has_v3 && !needs_base && !is_proven {
             continuity::check(self.source.client()?, self.destination, before.revision).await?;
             let backlog = newest - before.revision;
             if !self.source.is_quorate() && self.is_backlog_large(backlog, newest - before.compacted).await? {
@@ -235,6 +237,7 @@ impl<'a> Replicator<'a> {
             users_version: standby.users_version,
             compacted: writer.status.compacted,
             purpose: if self.scope.has_v3 { purpose } else { Purpose::Follow },
+            checked_on: Some(connection),
         };
         let is_base = request.start == Start::Base || !standby.is_complete;
         let mut newer_base = None;
@@ -242,9 +245,10 @@ impl<'a> Replicator<'a> {
             newer_base = Some(NewerBase::new(self.destination, writer.status.revision).await?);
         }
         let (sender, receiver) = mpsc::channel(QUEUED_CHANGES);
+        let queue = Queue { receiver, held: None };
         tokio::select! {
             error = self.source.read(request, &sender) => Err(error),
-            ended = self.write(&mut writer, Queue { receiver, held: None }, is_base, newer_base, newest) => ended,
+            ended = self.write(&mut writer, queue, is_base, newer_base, newest, connection) => ended,
         }
     }
 
@@ -270,6 +274,7 @@ impl<'a> Replicator<'a> {
         mut is_base: bool,
         mut newer_base: Option<NewerBase>,
         newest: i64,
+        connection: Connection,
     ) -> Result<Infallible, Error> {
         loop {
             let mut changes = queue.next(writer.part_bytes, is_base).await;
@@ -308,7 +313,9 @@ impl<'a> Replicator<'a> {
                 progress.checkpoints += u64::from(has_checkpoint);
             });
             is_base &= !has_checkpoint;
-            self.is_connected.set(self.is_connected.get() || has_checkpoint);
+            if has_checkpoint {
+                self.proven_on.set(Some(connection));
+            }
         }
     }
 }

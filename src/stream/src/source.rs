@@ -47,6 +47,15 @@ pub struct Request {
     /// The compacted revision that the reader knows of. Finding it in etcd takes dozens of round trips.
     pub compacted: i64,
     pub purpose: Purpose,
+    /// The connection on which the reader has checked the source's history. The stream fails if it opens on another one.
+    pub checked_on: Option<Connection>,
+}
+
+/// Identifies a connection to the source. The next one may lead to a member that has been restored meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Connection {
+    endpoint: usize,
+    number: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +82,7 @@ impl From<Start> for Request {
             users_version: 0,
             compacted: 0,
             purpose: Purpose::Follow,
+            checked_on: None,
         }
     }
 }
@@ -150,6 +160,24 @@ impl Source {
     pub fn client(&self) -> Result<&Client, Error> {
         let client = self.clients.get(self.current.get());
         client.ok_or_else(|| Error::Source(Status::unimplemented("it serves only the v2 API")))
+    }
+
+    /// The newest connection to the current endpoint.
+    pub fn connection(&self) -> Connection {
+        Connection {
+            endpoint: self.current.get(),
+            number: self.client().map_or(0, Client::connections_opened),
+        }
+    }
+
+    /// Call it once the stream is open, because the stream then ends with its connection.
+    fn check_connection(&self, request: Request) -> Result<(), Error> {
+        if request.checked_on.is_some_and(|checked| checked != self.connection()) {
+            return Err(Error::Source(Status::unavailable(
+                "the connection has ended before the change stream began",
+            )));
+        }
+        Ok(())
     }
 
     pub fn use_next_endpoint(&self) {

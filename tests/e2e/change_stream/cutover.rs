@@ -1,7 +1,5 @@
 //! Whatever happens during a cutover, one cluster accepts writes and has them all.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -18,6 +16,7 @@ use quorate_types::proto::quorate::{Cutover, Promote, Replicate, ReplicationStat
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::history::{Db, delete, put};
+use super::proxy::Proxy;
 use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
 use crate::support::{TestDir, binary};
 
@@ -67,27 +66,19 @@ impl Clusters {
 
     /// Runs a command for which the new cluster hangs behind the fence.
     fn hang_behind_fence(&self, command: &str) -> (Tool, Gate) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let proxy = listener.local_addr().unwrap();
+        let proxy = Proxy::bind();
         let line = format!(
-            "{command} --stop-writes --from={} --endpoints={proxy}",
-            url(&self.old_node)
+            "{command} --stop-writes --from={} --endpoints={}",
+            url(&self.old_node),
+            proxy.address()
         );
         let mut tool = Tool::spawn(self.dir.path(), &line);
         let gate = Gate::new(Some(tool.log.clone()).into());
         let shared = gate.clone();
-        let address = self.new_node.address();
-        std::thread::spawn(move || {
-            for client in listener.incoming().map(Result::unwrap) {
-                let Ok(server) = TcpStream::connect(address) else {
-                    return;
-                };
-                forward(
-                    server.try_clone().unwrap(),
-                    client.try_clone().unwrap(),
-                    Gate::default(),
-                );
-                forward(client, server, shared.clone());
+        proxy.serve(self.new_node.address(), move |_| {
+            let has_fenced = |log| std::fs::read_to_string(log).is_ok_and(|printed| printed.contains(FENCED));
+            while shared.lock().unwrap().clone().is_some_and(has_fenced) {
+                std::thread::sleep(Duration::from_millis(50));
             }
         });
         tool.wait_for(FENCED);
@@ -100,23 +91,6 @@ impl Clusters {
         assert_eq!(self.new.state(), self.old.state());
         assert!(is_writable(&self.new) && !is_writable(&self.old));
     }
-}
-
-fn forward(mut from: TcpStream, mut to: TcpStream, gate: Gate) {
-    to.set_nodelay(true).unwrap();
-    std::thread::spawn(move || {
-        let has_fenced = |log| std::fs::read_to_string(log).is_ok_and(|printed| printed.contains(FENCED));
-        let mut buffer = [0; 16 << 10];
-        while let Ok(len @ 1..) = from.read(&mut buffer) {
-            while gate.lock().unwrap().clone().is_some_and(has_fenced) {
-                std::thread::sleep(Duration::from_millis(50));
-            }
-            if to.write_all(&buffer[..len]).is_err() {
-                break;
-            }
-        }
-        let _ = to.shutdown(Shutdown::Both);
-    });
 }
 
 fn is_writable(db: &Db) -> bool {

@@ -1,6 +1,8 @@
 //! A standby follows its source, and is promoted with or without it.
 
+use std::path::Path;
 use std::process::Command;
+use std::sync::{Arc, OnceLock, mpsc};
 
 use prost::Message;
 use quorate_client::StatusExt;
@@ -15,6 +17,7 @@ use rustix::process::Signal;
 
 use super::backup::RUN;
 use super::history::{Db, Generator, put};
+use super::proxy::Proxy;
 use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
 use crate::support::{TestDir, binary};
 
@@ -179,6 +182,70 @@ fn a_standby_never_joins_the_two_histories_of_a_restored_etcd() {
     }
 }
 
+fn copy_data(node: &mut Node, copy: &Path) {
+    node.terminate();
+    let status = Command::new("cp")
+        .arg("-a")
+        .arg(node.config.data_dir())
+        .arg(copy)
+        .status();
+    assert!(status.unwrap().success());
+    node.restart();
+}
+
+fn roll_back(node: &mut Node, copy: &Path) {
+    node.kill();
+    node.wipe();
+    std::fs::rename(copy, node.config.data_dir()).unwrap();
+    node.restart();
+}
+
+/// The command compares the clusters, writes `Begin` to the standby, and then opens the change stream.
+#[test]
+fn a_source_that_is_rolled_back_right_after_the_comparison_is_compared_again() {
+    requires!(Etcd37);
+    for program in [Binary::oracle(), binary()] {
+        let dir = TestDir::new();
+        let mut source = Node::start(config(&dir, program));
+        let standby = start(&dir);
+        let old = Db::of(&source);
+        let copy = dir.path().join("copy");
+        copy_data(&mut source, &copy);
+        old.put("lost", "1", 0);
+        let copied = old.state();
+        let command = format!("standby run --from={}", url(&source));
+        Tool::spawn(dir.path(), &format!("{command} --endpoints={}", url(&standby))).wait_for("following");
+
+        // Of all requests, only `Begin` has the source's id.
+        let source_id = StandbySource {
+            cluster_id: old.send(RangeRequest::range("\0", "\0")).header.unwrap().cluster_id,
+            ..Default::default()
+        };
+        let source_id = source_id.encode_to_vec();
+        let (report_begin, begins) = mpsc::channel();
+        let rolled_back = Arc::new(OnceLock::new());
+        let gate = rolled_back.clone();
+        let proxy = Proxy::bind();
+        let mut run = Tool::spawn(dir.path(), &format!("{command} --endpoints={}", proxy.address()));
+        proxy.serve(standby.address(), move |request| {
+            if request.windows(source_id.len()).any(|bytes| bytes == source_id) {
+                let _ = report_begin.send(());
+                gate.wait();
+            }
+        });
+        begins.recv_timeout(TIMEOUT).unwrap();
+        roll_back(&mut source, &copy);
+        (0..3).for_each(|_| _ = old.put("later", "1", 0));
+        rolled_back.set(()).unwrap();
+
+        wait::until("the command to follow or to end", TIMEOUT, || {
+            (run.child.try_wait().unwrap().is_some() || run.printed().contains("following")).then_some(())
+        });
+        assert_eq!(Db::of(&standby).state(), copied);
+        assert_has(&run.ends(false), &["the source has another history"]);
+    }
+}
+
 #[test]
 fn a_standby_keeps_the_v2_keys_that_a_rolled_back_source_has_lost() {
     let dir = TestDir::new();
@@ -186,24 +253,12 @@ fn a_standby_keeps_the_v2_keys_that_a_rolled_back_source_has_lost() {
     let standby = start(&dir);
     let old = Db::of(&source);
     let copy = dir.path().join("copy");
-    source.terminate();
-    assert!(
-        Command::new("cp")
-            .arg("-a")
-            .args([&source.config.data_dir(), &copy])
-            .status()
-            .unwrap()
-            .success()
-    );
-    source.restart();
+    copy_data(&mut source, &copy);
     old.v2("PUT", "/lost", "value=1");
     let copied = old.v2_keys();
     let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
     Tool::spawn(dir.path(), &line).wait_for("following");
-    source.kill();
-    source.wipe();
-    std::fs::rename(copy, source.config.data_dir()).unwrap();
-    source.restart();
+    roll_back(&mut source, &copy);
     (0..20).for_each(|_| _ = old.v2("PUT", "/later", "value=1"));
     assert_has(&fails(&dir, &line), &["the source has another history"]);
     assert_eq!(Db::of(&standby).v2_keys(), copied);

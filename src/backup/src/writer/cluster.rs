@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_stream::Error;
-use quorate_stream::source::{Source, Start};
+use quorate_stream::source::{Request, Source, Start};
 use quorate_types::proto::inspectpb::ReportBackupRequest;
 use quorate_types::proto::quorate::{Changes, Checkpoint};
 use tokio::sync::mpsc;
@@ -40,7 +40,12 @@ impl Cluster for Source {
     }
 
     async fn follow(&self, start: Start, out: mpsc::Sender<Changes>) -> Error {
-        let error = self.read(start.into(), &out).await;
+        let request = Request {
+            // The writer has compared the epochs just before it continues a backup.
+            checked_on: matches!(start, Start::After(_)).then(|| self.connection()),
+            ..start.into()
+        };
+        let error = self.read(request, &out).await;
         if error.is_transient() {
             self.use_next_endpoint();
         }

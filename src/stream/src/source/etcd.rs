@@ -17,7 +17,7 @@ pub(super) mod users;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use quorate_client::{Client, Status};
+use quorate_client::{Client, Status, Watch};
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
 use quorate_types::proto::mvccpb::Event;
 use quorate_types::proto::mvccpb::event::EventType;
@@ -43,6 +43,8 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     };
     // etcd 3.5 accepts a watch from the compacted revision, but has removed the deletions of that revision.
     client.send(probe(after.min(current))).await.map_err(Error::of_source)?;
+    let watch = open_watch(client, after).await?;
+    source.check_connection(request)?;
     let spool = Spool::new()?;
     let mut forwarder = Forwarder {
         spool: &spool,
@@ -62,8 +64,8 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
         }
         forwarder.run().await
     };
-    let watch = async {
-        match watch(client, after, &spool).await {
+    let receive = async {
+        match spool_events(watch, &spool).await {
             // The reader gets what has arrived before it learns of the gap.
             Error::Gap => spool.close(Error::Gap),
             // At once, because the member may return with another history, which the polling must not pass on.
@@ -73,11 +75,11 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     };
     tokio::select! {
         ended = forward => ended,
-        ended = watch => ended,
+        ended = receive => ended,
     }
 }
 
-async fn watch(client: &Client, after: i64, spool: &Spool) -> Error {
+async fn open_watch(client: &Client, after: i64) -> Result<Watch, Error> {
     let request = WatchCreateRequest {
         key: b"\0"[..].into(),
         range_end: b"\0"[..].into(),
@@ -85,10 +87,11 @@ async fn watch(client: &Client, after: i64, spool: &Spool) -> Error {
         // Not in fragments, because etcd cuts a large revision into them in quadratic time.
         ..Default::default()
     };
-    let mut watch = match client.watch(request).await {
-        Ok(watch) => watch.without_resuming(),
-        Err(status) => return Error::of_source(status),
-    };
+    let watch = client.watch(request).await.map_err(Error::of_source)?;
+    Ok(watch.without_resuming())
+}
+
+async fn spool_events(mut watch: Watch, spool: &Spool) -> Error {
     while let Some(response) = watch.next().await {
         let pushed = match response {
             Ok(response) => spool.push(rows_of(response.events)),
