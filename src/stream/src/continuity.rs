@@ -95,7 +95,11 @@ async fn compare(
     if let Some(last) = copy.kvs.last().filter(|_| copy.more) {
         request.range_end = [&last.key[..], b"\0"].concat().into();
     }
-    let theirs = source.send(request).await.map_err(Error::of_source)?;
+    let theirs = match source.send(request).await {
+        // The source was rolled back during the comparison.
+        Err(status) if status.is(ApiError::FutureRevision) => return Err(differs(revision)),
+        response => response.map_err(Error::of_source)?,
+    };
     // Some versions of etcd leave the lease out of a response without values.
     let compared = |kv: &KeyValue| KeyValue { lease: 0, ..kv.clone() };
     if theirs.more || !theirs.kvs.iter().map(compared).eq(copy.kvs.iter().map(compared)) {

@@ -56,7 +56,7 @@ pub struct Replicator<'a> {
     pub(crate) owner: Owner<'a>,
     has_seen_standby: Cell<bool>,
     has_begun: Cell<bool>,
-    /// The connection of the last checkpoint, unless a stream has failed since. It leads to the standby's history.
+    /// A connection that is known to lead to the standby's history. A checkpoint sets it, and a failed stream clears it.
     proven_on: Cell<Option<Connection>>,
     progress: watch::Sender<Progress>,
 }
@@ -123,21 +123,30 @@ impl<'a> Replicator<'a> {
 
     /// Replicates from a new stream until `work` ends.
     pub(crate) async fn during<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        self.progress.send_modify(|progress| progress.checkpoints = 0);
-        tokio::select! {
-            error = self.run(Purpose::Follow) => Err(error),
-            done = work => done,
-        }
+        self.run_during(Purpose::Follow, work).await
     }
 
     /// Copies the source's current state, with the time that each lease has left. Other streams leave those times out,
     /// because they report no renewals.
     pub(crate) async fn copy_last_changes(&self, purpose: Purpose) -> Result<ReplicationStatus, Error> {
+        let first_checkpoint = async { Ok(self.wait_for(|progress| progress.checkpoints > 0).await.status) };
+        self.run_during(purpose, first_checkpoint).await
+    }
+
+    async fn run_during<T>(&self, purpose: Purpose, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         self.progress.send_modify(|progress| progress.checkpoints = 0);
-        tokio::select! {
-            error = self.run(purpose) => Err(error),
-            progress = self.wait_for(|progress| progress.checkpoints > 0) => Ok(progress.status),
+        let done = tokio::select! {
+            biased;
+            error = self.run(purpose) => return Err(error),
+            done = work => done,
+        };
+        // A proxy may replace the connection while the stream goes on. The source is then still the same, and the next
+        // step need not compare the clusters behind the fence.
+        let is_streaming = self.progress().checkpoints > 0 && self.proven_on.get().is_some();
+        if is_streaming {
+            self.proven_on.set(Some(self.source.connection()));
         }
+        done
     }
 
     async fn run(&self, purpose: Purpose) -> Error {
@@ -188,19 +197,8 @@ impl<'a> Replicator<'a> {
             return Err(refusal(ApiError::StandbyTakenOver));
         }
         // Before the standby gets a new writer, because a source that is away must not keep it from being promoted.
-        let (newest, _) = self.source.position().await?;
-        let connection = self.source.connection();
+        let (newest, connection) = self.check_position(&before).await?;
         let is_proven = self.proven_on.get() == Some(connection);
-        if self.scope.has_v3 && newest < before.revision {
-            return Err(continuity::behind(newest, before.revision));
-        }
-        if let Some(standby) = before
-            .standby
-            .filter(|standby| standby.source_index > 0 && !standby.is_promoted)
-            && !is_proven
-        {
-            continuity::check_epoch(self.source, &standby).await?;
-        }
         let mut needs_base = has_gap
             || !before
                 .standby
@@ -228,7 +226,7 @@ impl<'a> Replicator<'a> {
             .status
             .standby
             .ok_or_else(|| anyhow!("the destination has not become a standby"))?;
-        let request = Request {
+        let mut request = Request {
             start: match self.scope.has_v3 {
                 false => Start::Now,
                 true if standby.is_complete && !needs_base => Start::After(writer.status.revision),
@@ -243,13 +241,33 @@ impl<'a> Replicator<'a> {
         let mut newer_base = None;
         if is_base && self.scope.has_v3 && writer.status.revision > 1 {
             newer_base = Some(NewerBase::new(self.destination, writer.status.revision).await?);
+            // Reading the standby can outlast a proxy's idle timeout. The base itself is compared as it arrives.
+            let (_, connection) = self.check_position(&before).await?;
+            request.checked_on = Some(connection);
         }
         let (sender, receiver) = mpsc::channel(QUEUED_CHANGES);
         let queue = Queue { receiver, held: None };
         tokio::select! {
             error = self.source.read(request, &sender) => Err(error),
-            ended = self.write(&mut writer, queue, is_base, newer_base, newest, connection) => ended,
+            ended = self.write(&mut writer, queue, is_base, newer_base, newest) => ended,
         }
+    }
+
+    /// Fails if the source's revision or epoch shows another history. Returns that revision, and the connection.
+    async fn check_position(&self, standby: &ReplicationStatus) -> Result<(i64, Connection), Error> {
+        let (newest, _) = self.source.position().await?;
+        let connection = self.source.connection();
+        if self.scope.has_v3 && newest < standby.revision {
+            return Err(continuity::behind(newest, standby.revision));
+        }
+        if let Some(record) = standby
+            .standby
+            .filter(|record| record.source_index > 0 && !record.is_promoted)
+            && self.proven_on.get() != Some(connection)
+        {
+            continuity::check_epoch(self.source, &record).await?;
+        }
+        Ok((newest, connection))
     }
 
     /// `revisions`: those that etcd still has, as far as the standby knows.
@@ -274,7 +292,6 @@ impl<'a> Replicator<'a> {
         mut is_base: bool,
         mut newer_base: Option<NewerBase>,
         newest: i64,
-        connection: Connection,
     ) -> Result<Infallible, Error> {
         loop {
             let mut changes = queue.next(writer.part_bytes, is_base).await;
@@ -314,7 +331,7 @@ impl<'a> Replicator<'a> {
             });
             is_base &= !has_checkpoint;
             if has_checkpoint {
-                self.proven_on.set(Some(connection));
+                self.proven_on.set(Some(self.source.connection()));
             }
         }
     }

@@ -170,12 +170,10 @@ impl Source {
         }
     }
 
-    /// Call it once the stream is open, because the stream then ends with its connection.
-    fn check_connection(&self, request: Request) -> Result<(), Error> {
-        if request.checked_on.is_some_and(|checked| checked != self.connection()) {
-            return Err(Error::Source(Status::unavailable(
-                "the connection has ended before the change stream began",
-            )));
+    /// Fails if the connection has been replaced. An open stream needs no such check, because it ends with its connection.
+    fn check_connection(&self, expected: Option<Connection>) -> Result<(), Error> {
+        if expected.is_some_and(|expected| expected != self.connection()) {
+            return Err(Error::Source(Status::unavailable("the connection has ended")));
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ mod snapshot;
 mod spool;
 pub(super) mod users;
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use self::polling::Poller;
 use self::spool::Spool;
-use super::{Request, Source, Start, header, probe, send};
+use super::{Connection, Request, Source, Start, header, probe, send};
 use crate::Error;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,10 +45,13 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     // etcd 3.5 accepts a watch from the compacted revision, but has removed the deletions of that revision.
     client.send(probe(after.min(current))).await.map_err(Error::of_source)?;
     let watch = open_watch(client, after).await?;
-    source.check_connection(request)?;
+    source.check_connection(request.checked_on)?;
     let spool = Spool::new()?;
+    let unwatched = Cell::new(None);
     let mut forwarder = Forwarder {
+        source,
         spool: &spool,
+        unwatched: &unwatched,
         out,
         poller: Poller::new(source, client, request),
         revision: after,
@@ -67,7 +71,10 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     let receive = async {
         match spool_events(watch, &spool).await {
             // The reader gets what has arrived before it learns of the gap.
-            Error::Gap => spool.close(Error::Gap),
+            Error::Gap => {
+                unwatched.set(Some(source.connection()));
+                spool.close(Error::Gap);
+            }
             // At once, because the member may return with another history, which the polling must not pass on.
             error => return Err(error),
         }
@@ -125,7 +132,10 @@ fn rows_of(events: Vec<Event>) -> Vec<Row> {
 }
 
 struct Forwarder<'a> {
+    source: &'a Source,
     spool: &'a Spool,
+    /// The connection when the watch ended with a gap. No watch reports its loss while the spool drains.
+    unwatched: &'a Cell<Option<Connection>>,
     out: &'a mpsc::Sender<Changes>,
     poller: Poller<'a>,
     /// All rows up to this revision were sent.
@@ -136,6 +146,7 @@ impl Forwarder<'_> {
     async fn run(&mut self) -> Result<Infallible, Error> {
         loop {
             let checkpoint = self.poller.checkpoint().await?;
+            self.source.check_connection(self.unwatched.get())?;
             while self.revision < checkpoint.revision {
                 let Ok(rows) = timeout(EVENT_TIMEOUT, self.spool.pop()).await else {
                     return Err(if checkpoint.compacted > self.revision {

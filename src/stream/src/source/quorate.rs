@@ -30,7 +30,7 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     let opened = timeout(SILENCE_TIMEOUT, client.stream(follow)).await;
     let opened = opened.map_err(|_| unavailable("the member has not begun to send changes"))?;
     let mut responses = opened.map_err(Error::of_source)?;
-    source.check_connection(request)?;
+    source.check_connection(request.checked_on)?;
     let mut users = Records::default();
     let mut v2_users = Records::default();
     let mut changes = Changes::default();

@@ -33,6 +33,8 @@ pub struct ChangeStream<'a> {
     /// The watch covers all keys, so each revision has an event. Otherwise only a comparison proves that none is missing.
     sees_all: bool,
     with_fence: bool,
+    /// The client's count of connections at the last comparison. A later one may lead to a restored cluster.
+    compared_on: Option<u64>,
     /// All changes up to this revision are copied.
     at: i64,
     changes: u64,
@@ -58,6 +60,7 @@ impl<'a> ChangeStream<'a> {
                 None => watch(copy, &copy.prefix, revision).await?,
             },
             with_fence,
+            compared_on: None,
             at: revision,
             changes: 0,
             leased: BTreeMap::new(),
@@ -145,6 +148,7 @@ impl<'a> ChangeStream<'a> {
     }
 
     async fn compare(&mut self) -> Result<()> {
+        self.compared_on = Some(self.copy.from.connections_opened());
         self.leased.clear();
         let compared = compare_each(self.copy, self.at, |kv, _| {
             if kv.lease != 0 {
@@ -196,7 +200,8 @@ impl Transfer for ChangeStream<'_> {
 
     async fn copy_rest(&mut self) -> Result<bool, Error> {
         self.catch_up().await?;
-        if !self.sees_all {
+        let has_reconnected = self.compared_on != Some(self.copy.from.connections_opened());
+        if !self.sees_all || has_reconnected {
             self.compare().await?;
         }
         Ok(true)
