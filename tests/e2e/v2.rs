@@ -40,6 +40,10 @@ fn set_release(node: &mut Node, is_old: bool) {
 
 fn replace(cluster: &mut Cluster, member: usize, is_old: bool) {
     cluster[member].terminate();
+    if is_old {
+        // The step of docs/upgrading.md for a downgrade to the first release.
+        std::fs::remove_dir(cluster[member].config.data_dir().join("member/snap/db")).unwrap();
+    }
     set_release(&mut cluster[member], is_old);
     cluster[member].relaunch();
 }
@@ -59,39 +63,43 @@ fn the_v2_api_begins_when_the_last_member_is_new() {
         cluster[member].relaunch();
     }
     (0..3).for_each(|member| cluster[member].wait_ready());
+    // As docs/upgrading.md requires, the leader is the last to leave the real first release.
+    let is_real = std::env::var_os(FIRST_RELEASE).is_some();
+    let last = if is_real { cluster.wait_leader() } else { 2 };
+    let [first, second] = [(last + 1) % 3, (last + 2) % 3];
     let load = Load::on(&cluster).clients(4).keys(4).retrying().start();
     load.wait_acknowledged(50);
     assert_eq!(
-        query(&cluster[0], "PUT", "/a?value=1").status,
+        query(&cluster[first], "PUT", "/a?value=1").status,
         404,
         "the first release has no v2 API"
     );
-    for (member, is_old) in [(0, false), (1, false), (1, true), (1, false)] {
+    for (member, is_old) in [(first, false), (second, false), (second, true), (second, false)] {
         replace(&mut cluster, member, is_old);
         cluster[member].wait_ready();
         load.wait_acknowledged(50);
         for method in ["PUT", "GET"] {
-            let response = query(&cluster[0], method, "/a?value=1");
+            let response = query(&cluster[first], method, "/a?value=1");
             assert!(is_not_capable(&response), "{response:?}");
         }
     }
-    replace(&mut cluster, 2, false);
-    cluster[2].wait_ready();
+    replace(&mut cluster, last, false);
+    cluster[last].wait_ready();
     until("all members to have reported their level", WAIT_TIMEOUT, || {
-        let response = query(&cluster[0], "PUT", "/a?value=1");
+        let response = query(&cluster[first], "PUT", "/a?value=1");
         assert!(response.status == 201 || is_not_capable(&response), "{response:?}");
         (response.status == 201).then_some(())
     });
 
     // From now on an old member is refused, and says why.
-    replace(&mut cluster, 1, true);
+    replace(&mut cluster, second, true);
     until("the old member to say that it is too old", WAIT_TIMEOUT, || {
-        cluster[1].log().contains("runs an older version").then_some(())
+        cluster[second].log().contains("runs an older version").then_some(())
     });
-    assert_eq!(query(&cluster[0], "PUT", "/b?value=2").status, 201);
+    assert_eq!(query(&cluster[first], "PUT", "/b?value=2").status, 201);
     load.wait_acknowledged(50);
-    replace(&mut cluster, 1, false);
-    cluster[1].wait_ready();
+    replace(&mut cluster, second, false);
+    cluster[second].wait_ready();
     for member in 0..3 {
         let response = query(&cluster[member], "GET", "/b?quorum=true");
         assert!(response.text().contains(r#""value":"2""#), "{response:?}");
