@@ -421,7 +421,7 @@ impl World {
             sleep(Duration::from_millis(200)).await;
         }
         if recovers() {
-            self.verify();
+            self.verify().await;
         } else {
             sleep(Duration::from_secs(5)).await;
         }
@@ -449,15 +449,26 @@ impl World {
     }
 
     /// Checks that all hosts serve and have all acknowledged writes.
-    fn verify(&self) {
-        let written = self.written.lock();
+    async fn verify(&self) {
+        let written = self.written.lock().clone();
         for host in self.all() {
-            let Some((_, node)) = self.serving(host) else {
+            let Some((process, node)) = self.serving(host) else {
                 let waits = self.hosts.lock()[&host].waits.join("; ");
                 return self.env.trace.fail(format_args!("host {host} does not serve: {waits}"));
             };
-            // The newest writes may be on their way to this member.
-            for key in written.iter().rev().skip(20) {
+            // A member that was cut off serves, but has yet to catch up. Its first linearizable read waits for that.
+            let (sender, receiver) = oneshot::channel();
+            let reader = node.clone();
+            process.spawn(async move {
+                while reader.barrier().pass().await.is_err() {
+                    sleep(ELECTION).await;
+                }
+                let _ = sender.send(());
+            });
+            if !matches!(timeout(RECOVERY, receiver).await, Ok(Ok(()))) {
+                return self.env.trace.fail(format_args!("host {host} does not catch up"));
+            }
+            for key in &written {
                 let range = RangeRequest {
                     key: key.clone().into(),
                     ..Default::default()
