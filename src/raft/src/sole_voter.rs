@@ -1,11 +1,11 @@
-//! Whether this member leads as the only voter, so that it may serve linearizable reads without asking another member.
+//! Whether this member leads as the only voter and has no learner, so that its linearizable reads need no barrier.
 //!
 //! `activate` is called with what openraft's metrics report, and these may lag behind the log. So the caller names
 //! the membership that it has looked at, and the call has no effect if the log has a newer one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The position of the newest membership in the log, and whether it makes this member the only voter.
+/// The position of the newest membership in the log, and whether it has no other node.
 #[derive(Default)]
 pub struct SoleVoter(AtomicU64);
 
@@ -42,7 +42,7 @@ impl SoleVoter {
         let _ = self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, unless_closed);
     }
 
-    /// The membership at `position` is committed and has this member as its only voter. The member has won its election
+    /// The membership at `position` is applied and has this member as its only node. The member has won its election
     /// and has applied the entries that were in its log.
     pub(crate) fn activate(&self, position: u64) {
         let now = position << 1;

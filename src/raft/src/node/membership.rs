@@ -218,19 +218,19 @@ impl Shared {
             && self.matched(member).saturating_add(CAUGHT_UP_LAG_MAX) >= last
     }
 
-    /// Lets this member serve reads without a barrier if it is the only voter of a committed membership.
+    /// Lets this member serve reads without a barrier if it has applied a membership without any other node. A node
+    /// without a vote counts too, because it responds to its clients from its own apply, which may be ahead.
     pub(super) fn detect_sole_voter(&self) {
         if self.sole_voter.is_active() {
             return;
         }
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let settled = metrics.membership_config == metrics.committed_membership_config;
-        let membership = metrics.membership_config.membership();
-        let is_only_voter =
-            membership.get_joint_config().len() == 1 && membership.voter_ids().eq([self.identity.member]);
-        if let Some(found) = metrics.membership_config.log_id().filter(|_| settled && is_only_voter) {
-            self.sole_voter.activate(position(found.index));
+        let newest = self.raft.metrics().borrow_watched().membership_config.clone();
+        let Some(entry) = newest.log_id().map(|id| position(id.index)) else {
+            return;
+        };
+        let is_alone = newest.nodes().map(|(id, _)| *id).eq([self.identity.member]);
+        if is_alone && *self.applied.borrow() >= entry {
+            self.sole_voter.activate(entry);
         }
     }
 }
