@@ -34,7 +34,7 @@ const STAMPED: usize = 1 + 2 * 8;
 const SPARE_BYTES_MAX: usize = 128;
 
 pub type Membership = openraft::Membership<u64, EmptyNode>;
-pub type Payload = EntryPayload<Batch, u64, EmptyNode>;
+pub type Payload = EntryPayload<Batch, Membership>;
 
 /// Encoded commands with their origin. Cheap to clone.
 #[derive(Clone)]
@@ -113,6 +113,20 @@ impl Batch {
             level,
             stamp: None,
         }
+    }
+
+    /// Stands for the payload of any entry, which the receiver has to read from the log.
+    pub(crate) fn placeholder() -> Self {
+        Self {
+            payload: Bytes::new(),
+            origin: Origin::default(),
+            level: FIRST_LEVEL,
+            stamp: None,
+        }
+    }
+
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.payload.is_empty()
     }
 
     /// A batch without commands. It moves only the time of the v2 keys.

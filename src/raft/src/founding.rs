@@ -22,8 +22,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use quorate_store::planted;
 use quorate_types::{ClusterId, MemberId};
 
 /// A member without data.
@@ -42,9 +41,7 @@ pub struct Newcomer {
 impl Newcomer {
     /// The only list with which this member founds a cluster.
     pub fn founds(&self) -> Option<&FounderList> {
-        let is_bound = self.expected.is_some();
-        #[cfg(feature = "planted")]
-        let is_bound = is_bound && !planted_bugs::is(Bug::ExpectedIdIgnored);
+        let is_bound = self.expected.is_some() && !planted!(ExpectedIdIgnored);
         self.list.as_ref().filter(|_| !is_bound)
     }
 }
@@ -120,8 +117,7 @@ pub enum Verdict {
 /// Whether a response of DNS may be the list of founders. DNS names the members to query, and never how many founders
 /// there are.
 pub fn is_complete_list(named: usize, size: usize) -> bool {
-    #[cfg(feature = "planted")]
-    if planted_bugs::is(Bug::FoundedFromPartialResponse) {
+    if planted!(FoundedFromPartialResponse) {
         return named <= size;
     }
     named == size
@@ -163,8 +159,7 @@ pub fn decide(own: &Newcomer, probes: &[Probe]) -> Verdict {
         };
         reasons.extend(refusal);
     }
-    #[cfg(feature = "planted")]
-    if planted_bugs::is(Bug::FoundedByQuorum) && reasons.len() <= (list.founders.len() - 1) / 2 {
+    if planted!(FoundedByQuorum) && reasons.len() <= (list.founders.len() - 1) / 2 {
         reasons.clear();
     }
     if reasons.is_empty() {

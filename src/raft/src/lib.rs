@@ -24,7 +24,8 @@
 //! * [`batch`] — the entry payload, encoded once for log and peers;
 //! * `feature_levels` — the feature level of each member; `log_space` — admission of commands on a full disk;
 //! * `write_throttle` — limits the rate of writes while a snapshot transfer keeps the log from being purged;
-//! * [`priorities`] — which members should lead;
+//! * `link_meter` — judges a link by its response times;
+//! * `leader_policy` — which member should lead; [`priorities`] — which ones the operator prefers;
 //! * `vote_latencies` — the measured duration of votes; [`sole_voter`] — whether reads can skip ReadIndex;
 //! * [`founding`] — whether a member without data founds a cluster, joins one, or waits;
 //! * [`leadership`] — the leader, as this member knows it;
@@ -37,8 +38,10 @@ pub mod divergence;
 mod feature_levels;
 pub mod founding;
 mod handle;
+mod leader_policy;
 pub mod leadership;
 pub mod lessor;
+mod link_meter;
 mod log_space;
 pub mod log_store;
 pub mod node;
@@ -57,6 +60,6 @@ mod v2_clock;
 mod vote_latencies;
 mod write_throttle;
 
-pub use node::{LeaseError, Node, Options, RaftStatus, StartError};
+pub use node::{Authorized, LeaseError, Node, Options, RaftStatus, StartError};
 pub use observer::Observer;
 pub use proposer::ProposeError;

@@ -7,7 +7,7 @@ mod force_new_cluster;
 mod pending_syncs;
 mod voted_term;
 
-use crate::batch;
+use crate::batch::{self, Batch};
 use crate::proposer::Proposer;
 use crate::runtime::blocking;
 use crate::sole_voter::SoleVoter;
@@ -20,9 +20,9 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::vote::leader_id_std::LeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use quorate_store::planted;
 use quorate_wal::{LogPos, Wal};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
@@ -49,6 +49,8 @@ pub struct LogStore {
     /// Payload bytes appended by this process.
     appended: Arc<AtomicU64>,
     marks: Arc<Mutex<ByteMarks>>,
+    /// The indexes at which this process has appended a membership.
+    memberships: Arc<Mutex<BTreeSet<u64>>>,
     syncs: Arc<PendingSyncs>,
     flushed: Flushed,
     sole_voter: Arc<SoleVoter>,
@@ -72,6 +74,7 @@ impl LogStore {
             voted,
             appended: Arc::default(),
             marks: Arc::default(),
+            memberships: Arc::default(),
             syncs: Arc::default(),
             flushed: Flushed::upto(last.map_or(0, |last| last.index)),
             sole_voter: Arc::default(),
@@ -115,6 +118,17 @@ impl LogStore {
         self.wal.term_at(position(id.index)) == Some(id.leader_id.term)
     }
 
+    /// The id of the entry with openraft's `index`, if the log has it or has purged it last.
+    pub(crate) fn id_at(&self, index: u64) -> Option<LogId> {
+        self.wal.term_at(position(index)).map(|term| log_id(term, index))
+    }
+
+    /// Reads the first entries of `range`. Fails unless the log has the very first one.
+    pub(crate) fn read_piece(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        let start = range.start;
+        from_start(self.read(range, self.read_bytes)?, start)
+    }
+
     /// The newest term in which this member has voted.
     pub fn voted(&self) -> VotedTerm {
         self.voted.clone()
@@ -138,7 +152,7 @@ impl LogStore {
         }
     }
 
-    /// How long appends have been in flight without one completing; zero if none is in flight.
+    /// How long appends or a vote have been in flight without one completing; zero if none is in flight.
     pub fn stuck_for(&self) -> Duration {
         self.syncs.stuck_for()
     }
@@ -224,35 +238,22 @@ fn from_start(entries: Vec<Entry>, start: u64) -> io::Result<Vec<Entry>> {
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
+    /// Only apply uses this. openraft collects the whole stream, and reads ahead by 1,024 entries whatever their size.
+    /// That could take a GiB, so it gets placeholders, and the state machine reads each entry when its turn has come.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let range = self.required_range(&range);
-        let pieces = (self.clone(), range, Vec::new().into_iter());
-        Box::pin(stream::unfold(pieces, |(store, mut range, mut piece)| async move {
-            if let Some(entry) = piece.next() {
-                return Some((Ok(entry), (store, range, piece)));
+        let placeholder = |index| {
+            // openraft takes its response to a change of the membership from this entry.
+            if self.memberships.lock().contains(&index) {
+                return Ok(self.read_piece(index..index + 1)?.swap_remove(0));
             }
-            if range.is_empty() {
-                return None;
-            }
-            // openraft takes the end of the stream for the end of the range. So each piece must continue where the one
-            // before it ended, up to the end of the range.
-            let read = store.read(range.clone(), store.read_bytes);
-            match read.and_then(|entries| from_start(entries, range.start)) {
-                Ok(entries) => {
-                    range.start = entries.last().map_or(range.end, |entry| entry.index() + 1);
-                    let mut piece = entries.into_iter();
-                    let entry = piece.next()?;
-                    Some((Ok(entry), (store, range, piece)))
-                }
-                Err(error) => {
-                    range.start = range.end;
-                    Some((Err(error), (store, range, piece)))
-                }
-            }
-        }))
+            let id = self.id_at(index);
+            let id = id.ok_or_else(|| io::Error::other(format!("the log has no entry {index}")))?;
+            Ok(Entry::new(id, EntryPayload::Normal(Batch::placeholder())))
+        };
+        stream::iter(self.required_range(&range).map(placeholder))
     }
 
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
@@ -270,12 +271,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         if start >= end {
             return Ok(Vec::new());
         }
-        // Entries for a follower must continue its log without a gap.
-        let read = self.read(self.bounds(&(start..end)), self.read_bytes);
-        match read.and_then(|entries| from_start(entries, start)) {
-            // openraft purges and truncates without waiting for the replication streams that it has closed, and any
-            // error here would end consensus. It takes no entries for a heartbeat, after which such a stream ends.
-            Err(_) if !self.stored().contains(&start) => Ok(Vec::new()),
+        match self.read_piece(start..end) {
+            // openraft truncates without waiting for the replication streams that it has closed, and any error here
+            // would end consensus. It drops what such a stream has read.
+            Err(_) if start >= self.stored().end => Ok(Vec::new()),
             entries => entries,
         }
     }
@@ -311,8 +310,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.timings.vote_started();
         }
         self.wal.save_vote(encode_vote(vote), done);
-        #[cfg(feature = "planted")]
-        if planted_bugs::is(Bug::VoteBeforeSync) {
+        if planted!(VoteBeforeSync) {
             self.timings.vote_synced();
             return Ok(());
         }
@@ -322,7 +320,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if confirms_granted_vote {
             return Ok(());
         }
-        wait(synced).await?;
+        self.syncs.begin();
+        let result = wait(synced).await;
+        self.syncs.end();
+        result?;
         if !vote.committed {
             self.timings.record_sync(begun.elapsed());
             self.timings.vote_synced();
@@ -361,6 +362,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 if let EntryPayload::Membership(_) = entry.payload {
                     // This member must stop reading without a barrier before another member can get this entry.
                     self.sole_voter.membership_appended(pos.index);
+                    self.memberships.lock().insert(entry.index());
                 }
                 quorate_wal::Entry {
                     pos,
@@ -374,8 +376,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.marks.lock().record(first.pos.index, before);
         }
         self.syncs.begin();
-        #[cfg(feature = "planted")]
-        let callback = if planted_bugs::is(Bug::AckBeforeSync) {
+        let callback = if planted!(AckBeforeSync) {
             callback.io_completed(Ok(()));
             IOFlushed::noop()
         } else {
@@ -416,6 +417,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+        self.memberships.lock().retain(|index| *index > log_id.index);
         // Don't wait for the sync: if a crash loses the purge, the log only keeps entries that are not needed.
         self.wal.purge(to_pos(log_id), Box::new(|_| {}));
         Ok(())

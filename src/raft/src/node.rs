@@ -5,50 +5,58 @@
 //! * [`start`] — opens the parts and recovers; [`stop`] — stops the node within a time limit;
 //! * [`stop_order`] — lets voters stop one after another;
 //! * [`peer_requests`] — handles peers' requests; [`append_entries`] — the leader's appends and heartbeats;
-//! * [`install_snapshot`] — hands a received snapshot to openraft;
 //! * [`election_timer`] — the election timeout; [`leader_exit`] — an earlier election when the leader has exited;
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
-//! * [`leader_transfer`] — transfers leadership; [`disk_stall`] does so when the leader's disk hangs,
-//!   [`unreachable_leader`] when most voters can't connect to the leader, [`preferred_leader`] when a voter has a higher
-//!   priority; [`voter_probes`] — the requests by which the last two decide;
+//! * [`leader_review`] — hands over when another voter should lead, by what [`voter_probes`] and [`link_survey`] have
+//!   found, and after [`handover_delay`]; [`leader_transfer`] — transfers leadership;
+//!   [`abdication`] — keeps a member whose entries did not arrive from leading again;
+//!   [`large_probe`] — finds links that lose only large packets;
 //! * [`quorum_warnings`] — logs when and why no write can commit;
-//! * [`membership`] — makes raft's voters follow the members table; [`follower_progress`] — how far other members' logs
-//!   are;
+//! * [`membership`] — makes raft's voters follow the members table; [`voters`] — who has a vote by now;
+//! * [`follower_progress`] — how far other members' logs are; [`lag`] — the same as a time;
 //! * [`feature_level_raise`] — raises the cluster's feature level;
 //! * [`hash`] — hashes of members' data; [`resync`] — a copy of the leader's data for a quarantined member;
 //! * [`inspect`] — asks other members for their status and activity;
 //! * [`leases`] — renewal and remaining time of leases; [`leadership_check`] — confirms that this member still leads;
+//! * [`lease_forwarding`] — sends lease requests to the leader; [`lease_reports`] — its responses; [`lease_backlog`] —
+//!   the unapplied entries that concern leases;
 //! * [`lease_expiry`] — revokes expired leases; [`lease_checkpoints`] — saves the remaining time of long ones;
 //! * [`v2_ticks`] — advances the clock of the v2 keys;
 //! * [`log_purge`] — purges the log.
 
+mod abdication;
 mod append_entries;
-mod disk_stall;
 mod election_timer;
 mod feature_level_raise;
 mod follower_progress;
+mod handover_delay;
 mod hash;
 pub mod inspect;
-mod install_snapshot;
+mod lag;
+mod large_probe;
 mod leader_exit;
+mod leader_review;
 mod leader_tracking;
 mod leader_transfer;
 mod leadership_check;
+mod lease_backlog;
 mod lease_checkpoints;
 mod lease_expiry;
+mod lease_forwarding;
+mod lease_reports;
 mod leases;
+mod link_survey;
 mod log_purge;
 mod membership;
 pub mod peer_requests;
-mod preferred_leader;
 mod quorum_warnings;
 pub mod resync;
 mod start;
 mod stop;
 mod stop_order;
-mod unreachable_leader;
 mod v2_ticks;
 mod voter_probes;
+mod voters;
 
 use crate::divergence::Contradiction;
 use crate::feature_levels::Levels;
@@ -62,12 +70,13 @@ use crate::peer::clocks::Clocks;
 use crate::peer::exits::PeerExits;
 use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::purge_holds::PurgeHolds;
+use crate::peer::transfers::Transfers;
 use crate::priorities::Priorities;
 use crate::proposer::{ProposeError, Proposed, Proposer};
 use crate::read_index::Barrier;
 use crate::runtime::watch;
 use crate::sole_voter::SoleVoter;
-use crate::types::position;
+use crate::types::{Membership, position};
 use crate::v2_clock::V2Clock;
 use crate::vote_latencies::ElectionTimings;
 use openraft::async_runtime::WatchReceiver;
@@ -76,9 +85,8 @@ use quorate_store::Reservation;
 use quorate_store::Store;
 use quorate_store::command::{Command, Outcome, Principal};
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::peer::ReachResponse;
 use quorate_wal::Wal;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -87,8 +95,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub use leader_transfer::TransferError;
-pub use leases::LeaseError;
-pub use start::{RaftRuntime, StartError};
+pub use leases::{Authorized, LeaseError};
+pub use start::{APPLY_WINDOW, RaftRuntime, StartError};
 
 /// How this member identifies itself to its peers.
 #[derive(Clone, Debug, Default)]
@@ -145,6 +153,8 @@ pub struct Options {
     pub queued_bytes: usize,
     /// Maximum bytes of entries that a leader has appended and not synced.
     pub unsynced_bytes: usize,
+    /// The most committed entries that a follower queues for apply. Later ones wait in its log.
+    pub apply_window: u64,
     /// The feature level of the commands that this member can apply. Tests set it lower, to play an older member.
     pub level: u32,
     /// Entries are read from the log in pieces of about this many bytes. The appends in flight to a follower have at
@@ -172,6 +182,9 @@ pub(crate) struct Shared {
     pub voted: VotedTerm,
     pub sole_voter: Arc<SoleVoter>,
     pub lessor: Arc<Lessor>,
+    lease_backlog: Mutex<lease_backlog::LeaseBacklog>,
+    /// The last term whose leader was found to take only one lease per request.
+    single_lease_term: AtomicU64,
     pub observer: Arc<dyn Observer>,
     pub network: Arc<dyn Network>,
     pub clocks: Arc<Clocks>,
@@ -183,12 +196,17 @@ pub(crate) struct Shared {
     exits: PeerExits,
     /// The last term whose leader's lease `leader_exit` has ended.
     ended_lease_term: AtomicU64,
+    /// The last term whose leader seemed to have exited.
+    exited_term: AtomicU64,
     priorities: Arc<Priorities>,
     /// Locked while a hash of all data is computed for a peer, so that only one is computed at a time.
     pub hashing: Arc<tokio::sync::Mutex<()>>,
     pub inspector: std::sync::OnceLock<inspect::Inspector>,
     /// The log entries that a purge must leave.
     pub holds: PurgeHolds,
+    pub transfers: Transfers,
+    /// See [`abdication`].
+    pub has_abdicated: watch::Sender<bool>,
     /// This member waits for a copy of the leader's data.
     pub resync_request: resync::ResyncRequest,
     /// The voters that have to stop.
@@ -197,11 +215,17 @@ pub(crate) struct Shared {
     pub quarantined: AtomicBool,
     /// The last message from a leader.
     pub last_contact: Mutex<Option<LastLeaderContact>>,
-    /// The voters' responses to this leader's last probe.
-    probed: Mutex<BTreeMap<u64, ReachResponse>>,
+    observations: Mutex<voter_probes::Observations>,
+    survey: link_survey::LinkSurvey,
+    /// Locked during an attempt to transfer leadership.
+    transferring: tokio::sync::Mutex<()>,
     last_transfer: Mutex<Option<leader_transfer::Transfer>>,
     applied: watch::Receiver<u64>,
+    applied_membership: watch::Receiver<Membership>,
     election_timeout: Duration,
+    apply_window: u64,
+    /// The last committed position that lay beyond that window.
+    withheld_commit: AtomicU64,
     view: LeaderView,
     /// True while this member leads, has applied the entries of all earlier terms, and keeps the deadlines of all
     /// leases.
@@ -218,8 +242,6 @@ pub(crate) struct Shared {
     pub request_gate: RwLock<()>,
     /// The position of the last entry that was known to be committed when this process started.
     committed_at_start: u64,
-    /// The number of snapshots that wait to be installed, or are being installed.
-    installing: AtomicU64,
     on_removed: Arc<dyn Fn() + Send + Sync>,
     on_diverged: Arc<dyn Fn(Contradiction) + Send + Sync>,
 }
@@ -379,6 +401,7 @@ impl Node {
         let metrics = self.shared.raft.metrics();
         let committed = metrics.borrow_watched().cluster_committed;
         let committed = committed.map_or(0, |id| position(id.index));
+        let committed = committed.max(self.shared.withheld_commit.load(Ordering::Relaxed));
         let applied = *self.shared.applied.borrow();
         RaftStatus {
             term: self.term(),

@@ -16,6 +16,11 @@ pub trait Observer: Send + Sync + 'static {
     fn leases_expired(&self, _leases: usize) {}
     /// This member has hashed its keys for a peer.
     fn hashed(&self, _took: Duration) {}
+    /// Apply blocks on the result before each entry, because it takes no time of its own in a simulation.
+    #[cfg(feature = "testing")]
+    fn apply_delay(&self) -> Option<crate::peer::BoxFuture<()>> {
+        None
+    }
 }
 
 /// Ignores all reports.

@@ -12,7 +12,7 @@
 //! * [`exits`] — the peers whose processes seem to have ended;
 //! * [`clocks`] — readings of other members' clocks, so that a leader can tell how old a batch is;
 //! * [`incarnations`] — the data directories of members that have not published theirs yet;
-//! * [`Backlog`] — the entries that pile up during a snapshot transfer;
+//! * [`transfers`] — the snapshots in transfer; [`Backlog`] — the entries that pile up meanwhile;
 //! * [`purge_holds`] — keeps log entries for snapshots in transfer; `slow_followers` — stops keeping them for followers
 //!   that fall too far behind.
 //!
@@ -28,6 +28,7 @@ pub mod message;
 pub mod network;
 pub mod purge_holds;
 mod slow_followers;
+pub mod transfers;
 
 use crate::snapshot::SnapshotData;
 use crate::types::Vote;

@@ -8,8 +8,9 @@
 //!
 //! [`quorum`] explains how a leader makes sure that it still leads.
 //!
-//! A read joins only a round that has not been sent yet; later reads form the next one. A round that fails is retried
-//! from the start, so that no response from an earlier term can vouch for a later read.
+//! A read joins only a round that has not been sent yet; later reads form the next one. Slow rounds overlap, and share
+//! no response. A round that fails is retried from the start, so that no response from an earlier term can vouch for a
+//! later read.
 
 mod quorum;
 
@@ -19,15 +20,16 @@ use crate::log_store::VotedTerm;
 use crate::peer::{Lane, Network, Request, Response};
 use crate::runtime::watch;
 use crate::sole_voter::SoleVoter;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use quorate_store::planted;
 use quorate_types::proto::quorate::peer::ReadIndex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use quorum::{Quorum, ReadIndexResult, Tally};
 
@@ -38,22 +40,18 @@ const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that could not respond is queried again after this time, or earlier if another leader is known.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The next round waits this long for the one before. Between near members it thus serves many reads, and between
+/// distant ones no read waits for the round trips of an earlier read.
+const OVERLAP_AFTER: Duration = Duration::from_millis(5);
+
+/// Bounds the requests that pile up for a leader that does not respond.
+const ROUNDS_MAX: usize = 64;
+
 /// Why a read could not be made linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
     #[error("the node is stopping")]
     Stopped,
-}
-
-/// When a request had arrived, as the number of rounds that had begun by then.
-#[derive(Clone, Copy, Debug)]
-pub struct Arrival(u64);
-
-/// A round in which a quorum confirmed that this member leads.
-#[derive(Clone, Copy, Default)]
-struct ConfirmedRound {
-    number: u64,
-    term: u64,
 }
 
 /// Receives the log position up to which entries must be applied before the read.
@@ -71,6 +69,17 @@ struct AwaitingApply {
     upto: u64,
     since: std::time::Instant,
     waiters: Vec<oneshot::Sender<Passed>>,
+}
+
+enum RoundEnd {
+    Confirmed,
+    /// Its reads wait for the next round.
+    Failed {
+        began: Instant,
+        /// The leadership whose end has interrupted it.
+        interrupted: Option<Leadership>,
+    },
+    Stopped,
 }
 
 #[derive(Default)]
@@ -107,8 +116,6 @@ pub struct Barrier {
     wake: Notify,
     stopped: AtomicBool,
     sole_voter: Arc<SoleVoter>,
-    rounds_begun: AtomicU64,
-    last_confirmed: Mutex<ConfirmedRound>,
     /// A read that waits for longer than this counts as slow.
     slow_after: Duration,
     failed: AtomicU64,
@@ -135,7 +142,7 @@ impl RaftLinks {
             member,
             raft,
             network,
-            responsive: Vec::new(),
+            responsive: Mutex::default(),
         };
         Self {
             quorum,
@@ -152,8 +159,6 @@ impl Barrier {
             wake: Notify::new(),
             stopped: AtomicBool::new(false),
             sole_voter,
-            rounds_begun: AtomicU64::new(0),
-            last_confirmed: Mutex::default(),
             slow_after,
             failed: AtomicU64::new(0),
             slow: AtomicU64::new(0),
@@ -170,9 +175,8 @@ impl Barrier {
         self.pass_round().await.map(drop)
     }
 
-    /// Whether reads pass without a round. A sole voter needs no response from another member. Its own apply preceded
-    /// every acknowledgement, so local state has all acknowledged writes. And no other member can lead without an entry
-    /// in this member's log.
+    /// Whether reads pass without a round. In a cluster of one member, that member's apply preceded every
+    /// acknowledgement. And no other member can join or lead without an entry in this member's log.
     pub fn is_open(&self) -> bool {
         self.sole_voter.is_active()
     }
@@ -205,17 +209,6 @@ impl Barrier {
             Ok(Tally::NoQuorum { .. } | Tally::NotLeading) => self.index().await,
             Err(_) => Err(BarrierError::Stopped),
         }
-    }
-
-    /// The arrival of all requests that the caller has received so far.
-    pub fn arrival(&self) -> Arrival {
-        Arrival(self.rounds_begun.load(Ordering::SeqCst))
-    }
-
-    /// Whether a round that began after `arrival` has confirmed that this member leads `term`.
-    pub(crate) fn has_confirmed_since(&self, arrival: Arrival, term: u64) -> bool {
-        let confirmed = *self.last_confirmed.lock();
-        confirmed.number > arrival.0 && confirmed.term == term
     }
 
     fn join(&self, join: impl FnOnce(&mut PendingReads)) -> Result<(), BarrierError> {
@@ -265,97 +258,122 @@ impl Barrier {
         self.wake.notify_one();
     }
 
-    /// Releases the waiting reads, one round after the other.
-    pub(crate) async fn run(self: Arc<Self>, mut links: RaftLinks, applied: watch::Receiver<u64>) {
+    /// Releases the waiting reads, in rounds.
+    pub(crate) async fn run(self: Arc<Self>, links: RaftLinks, applied: watch::Receiver<u64>) {
         let (behind, awaiting_apply) = mpsc::unbounded_channel();
         tokio::join!(
-            self.rounds(&mut links, &applied, behind),
+            self.rounds(&links, &applied, behind),
             release_when_applied(applied.clone(), awaiting_apply, &self.rounds_awaiting_apply)
         );
     }
 
     async fn rounds(
         &self,
-        links: &mut RaftLinks,
+        links: &RaftLinks,
         applied: &watch::Receiver<u64>,
         behind: mpsc::UnboundedSender<AwaitingApply>,
     ) {
         // The start of the first round that the waiting callers got no response from.
         let mut failing_since: Option<Instant> = None;
+        // Overlapping rounds fail together, and count once.
+        let mut counted_slow_at = Instant::now();
+        let mut last_interrupted: Option<Leadership> = None;
+        let mut in_flight = FuturesUnordered::new();
+        let mut last_began = Instant::now();
         while !self.stopped.load(Ordering::Acquire) {
-            self.wait_for_reads().await;
-            let mut round = self.take();
-            round.drop_abandoned();
-            let has_given_up = |since: &Instant| round.is_empty() || since.elapsed() > self.slow_after;
+            let rounds = in_flight.len();
+            let next_is_due = async {
+                if rounds > 0 {
+                    sleep_until(last_began + OVERLAP_AFTER).await;
+                }
+                self.wait_for_reads().await;
+            };
+            tokio::select! {
+                biased;
+                Some(end) = in_flight.next() => {
+                    match end {
+                        RoundEnd::Confirmed => failing_since = None,
+                        RoundEnd::Failed { began, interrupted } => {
+                            failing_since = failing_since.or(Some(began).filter(|began| *began >= counted_slow_at));
+                            if interrupted.is_some() && interrupted != last_interrupted {
+                                last_interrupted = interrupted;
+                                self.failed.fetch_add(1, Ordering::Relaxed);
+                            }
+                        }
+                        RoundEnd::Stopped => return,
+                    }
+                    continue;
+                }
+                () = next_is_due, if rounds < ROUNDS_MAX => {}
+            }
+            let mut reads = self.take();
+            reads.drop_abandoned();
+            let has_given_up = |since: &Instant| reads.is_empty() || since.elapsed() > self.slow_after;
             if failing_since.take_if(|since| has_given_up(since)).is_some() {
                 self.slow.fetch_add(1, Ordering::Relaxed);
+                counted_slow_at = Instant::now();
             }
-            if round.is_empty() {
-                continue;
-            }
-            let began = Instant::now();
-            let leadership = *links.leadership.borrow_and_update();
+            let leadership = *links.leadership.borrow();
             if leadership.leader.is_some_and(|leader| leader != links.quorum.member) {
                 // Callers of `index` need this member's confirmation as the leader, so they get an error if another one
                 // leads. If their request was passed on, two members that take each other for the leader, as they do
                 // for a moment during a transfer of leadership, would wait for each other.
-                round.index.clear();
-                if round.is_empty() {
-                    failing_since = None;
-                    continue;
-                }
+                reads.index.clear();
             }
-            let number = self.rounds_begun.fetch_add(1, Ordering::SeqCst) + 1;
-            let applied_before = *applied.borrow();
-            let result = match links.read_index(leadership).await {
-                // A true leader has committed all that this member has applied. This one runs on an older copy of its
-                // data, and its positions mean nothing in this member's log.
-                ReadIndexResult::Position(upto) if upto < applied_before => ReadIndexResult::Unconfirmed,
-                result => result,
-            };
-            match result {
-                ReadIndexResult::Position(upto) => {
-                    failing_since = None;
-                    if leadership.leader == Some(links.quorum.member) {
-                        let term = leadership.term;
-                        *self.last_confirmed.lock() = ConfirmedRound { number, term };
-                    }
-                    #[cfg(feature = "planted")]
-                    if planted_bugs::is(Bug::BarrierJoinedLate) {
-                        round.append(self.take());
-                    }
-                    for waiter in round.index {
-                        let _ = waiter.send(upto);
-                    }
-                    if *applied.borrow() >= upto {
-                        release(round.applied, None);
-                    } else if !round.applied.is_empty() {
-                        let waiters = round.applied;
-                        let since = std::time::Instant::now();
-                        self.rounds_awaiting_apply.fetch_add(1, Ordering::Relaxed);
-                        let _ = behind.send(AwaitingApply { upto, since, waiters });
-                    }
-                }
-                ReadIndexResult::Unconfirmed => {
-                    failing_since.get_or_insert(began);
-                    let now = *links.leadership.borrow();
-                    if now != leadership && now.leader.is_some() {
-                        self.failed.fetch_add(1, Ordering::Relaxed);
-                    }
-                    // Callers that still wait join the next round, with the reads that have arrived meanwhile.
-                    self.waiting.lock().append(round);
-                    if *links.leadership.borrow() == leadership {
-                        let _ = tokio::time::timeout(RETRY_INTERVAL, links.leadership.changed()).await;
-                    }
-                }
-                ReadIndexResult::Stopped => return,
+            if reads.is_empty() {
+                failing_since = None;
+                continue;
             }
+            last_began = Instant::now();
+            in_flight.push(self.round(reads, leadership, links, applied, &behind));
         }
+    }
+
+    /// Finds the position for `reads`, which have all begun before this call.
+    async fn round(
+        &self,
+        mut reads: PendingReads,
+        leadership: Leadership,
+        links: &RaftLinks,
+        applied: &watch::Receiver<u64>,
+        behind: &mpsc::UnboundedSender<AwaitingApply>,
+    ) -> RoundEnd {
+        let began = Instant::now();
+        let applied_before = *applied.borrow();
+        let upto = match links.read_index(leadership).await {
+            // A true leader has committed all that this member has applied. Any other runs on an older copy of its
+            // data, and its positions mean nothing in this member's log.
+            ReadIndexResult::Position(upto) if upto >= applied_before => upto,
+            ReadIndexResult::Position(_) | ReadIndexResult::Unconfirmed => {
+                let now = *links.leadership.borrow();
+                let interrupted = (now != leadership && now.leader.is_some()).then_some(leadership);
+                let _ = timeout(RETRY_INTERVAL, leader_changed(&links.leadership, leadership)).await;
+                // Callers that still wait join the next round, with the reads that have arrived meanwhile.
+                self.waiting.lock().append(reads);
+                return RoundEnd::Failed { began, interrupted };
+            }
+            ReadIndexResult::Stopped => return RoundEnd::Stopped,
+        };
+        if planted!(BarrierJoinedLate) {
+            reads.append(self.take());
+        }
+        for waiter in reads.index {
+            let _ = waiter.send(upto);
+        }
+        if *applied.borrow() >= upto {
+            release(reads.applied, None);
+        } else if !reads.applied.is_empty() {
+            let waiters = reads.applied;
+            let since = std::time::Instant::now();
+            self.rounds_awaiting_apply.fetch_add(1, Ordering::Relaxed);
+            let _ = behind.send(AwaitingApply { upto, since, waiters });
+        }
+        RoundEnd::Confirmed
     }
 }
 
 impl RaftLinks {
-    async fn read_index(&mut self, leadership: Leadership) -> ReadIndexResult {
+    async fn read_index(&self, leadership: Leadership) -> ReadIndexResult {
         let Some(leader) = leadership.leader else {
             return ReadIndexResult::Unconfirmed;
         };
@@ -369,24 +387,24 @@ impl RaftLinks {
         };
         tokio::select! {
             biased;
-            result = tokio::time::timeout(READ_INDEX_TIMEOUT, result) => result.unwrap_or(ReadIndexResult::Unconfirmed),
+            result = timeout(READ_INDEX_TIMEOUT, result) => result.unwrap_or(ReadIndexResult::Unconfirmed),
             // The member that was queried has lost its leadership or is about to learn so.
-            () = leader_changed(&mut self.leadership, leadership) => ReadIndexResult::Unconfirmed,
+            () = leader_changed(&self.leadership, leadership) => ReadIndexResult::Unconfirmed,
         }
     }
 }
 
 /// Returns when the leader or its term is no longer `leadership`.
-async fn leader_changed(now: &mut LeadershipWatch, leadership: Leadership) {
+async fn leader_changed(now: &LeadershipWatch, leadership: Leadership) {
+    let mut now = now.clone();
     let changed = now.wait_for(|now| *now != leadership).await.is_ok();
     if !changed {
         std::future::pending::<()>().await;
     }
 }
 
-async fn read_index_as_leader(quorum: &mut Quorum, term: u64) -> ReadIndexResult {
-    #[cfg(feature = "planted")]
-    if planted_bugs::is(Bug::ReadIndexUnconfirmed) {
+async fn read_index_as_leader(quorum: &Quorum, term: u64) -> ReadIndexResult {
+    if planted!(ReadIndexUnconfirmed) {
         let metrics = quorum.raft.data_metrics();
         let committed = openraft::async_runtime::WatchReceiver::borrow_watched(&metrics).cluster_committed;
         return committed.map_or(ReadIndexResult::Unconfirmed, |id| {
@@ -411,7 +429,7 @@ async fn release_when_applied(
     mut reads: mpsc::UnboundedReceiver<AwaitingApply>,
     rounds: &AtomicU64,
 ) {
-    // Positions only grow, so the reads are ready in the order of their arrival.
+    // Positions grow, so the reads are ready in about the order of their arrival.
     while let Some(AwaitingApply { upto, since, waiters }) = reads.recv().await {
         if applied.wait_for(|applied| *applied >= upto).await.is_err() {
             return;

@@ -5,7 +5,8 @@
 //! its tasks at once, and its random numbers come from its seed. A task without a process runs as if the feature were
 //! off.
 
-mod extended_timeouts;
+#[cfg(feature = "testing")]
+mod openraft_runtime;
 #[cfg(feature = "testing")]
 mod process;
 #[cfg(feature = "testing")]
@@ -13,31 +14,21 @@ mod simulated;
 #[cfg(feature = "testing")]
 pub mod watch;
 
+use openraft::async_runtime::AsyncRuntime;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-pub use extended_timeouts::Runtime;
 #[cfg(feature = "testing")]
-pub use process::Process;
-#[cfg(feature = "testing")]
-pub use simulated::{spawn, spawn_blocking};
-#[cfg(feature = "testing")]
-use {
-    simulated::{Rng, rng},
-    watch::Watch,
+pub use {
+    openraft_runtime::Runtime,
+    process::Process,
+    simulated::{spawn, spawn_blocking},
 };
 
 #[cfg(not(feature = "testing"))]
-use openraft::{TokioRuntime, async_runtime::AsyncRuntime};
-#[cfg(not(feature = "testing"))]
-pub use tokio::{spawn, sync::watch, task::spawn_blocking};
-#[cfg(not(feature = "testing"))]
-type Watch = <TokioRuntime as AsyncRuntime>::Watch;
-#[cfg(not(feature = "testing"))]
-type Rng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-#[cfg(not(feature = "testing"))]
-fn rng() -> Rng {
-    TokioRuntime::thread_rng()
-}
+pub use {
+    openraft::impls::TokioRuntime as Runtime,
+    tokio::{spawn, sync::watch, task::spawn_blocking},
+};
 
 /// Runs `work`, which may wait for the disk or take long. Another thread runs the other tasks meanwhile, so that
 /// heartbeats continue. That handover wakes a thread, so quick work does without it.
@@ -52,6 +43,6 @@ pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
 /// A random duration from zero to `span`.
 pub(crate) fn random_up_to(span: std::time::Duration) -> std::time::Duration {
     use rand_core::TryRng;
-    let Ok(drawn) = rng().try_next_u32();
+    let Ok(drawn) = Runtime::thread_rng().try_next_u32();
     span.mul_f64(f64::from(drawn) / f64::from(u32::MAX))
 }

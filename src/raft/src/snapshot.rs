@@ -50,7 +50,10 @@ pub(crate) async fn fresh_snapshot(store: &Store) -> io::Result<SnapshotOf<TypeC
 
 /// The last durable commit of the store. Before the first apply its metadata is empty, so nothing is purged.
 pub(crate) fn durable_snapshot(store: &Store) -> io::Result<SnapshotOf<TypeConfig, SnapshotData>> {
-    let image = store.image().map_err(io::Error::other)?;
+    snapshot_of(store.image().map_err(io::Error::other)?)
+}
+
+pub(crate) fn snapshot_of(image: Image) -> io::Result<SnapshotOf<TypeConfig, SnapshotData>> {
     let meta = meta_of(image.applied(), image.raft_membership().map_err(io::Error::other)?)?;
     Ok(Snapshot {
         meta,

@@ -10,13 +10,15 @@ use crate::lessor::{Lessor, Monotonic, Remainder, StoredLease};
 use crate::log_space::LogSpace;
 use crate::log_store::LogStore;
 use crate::observer::Observer;
+use crate::peer::transfers::Transfers;
 use crate::proposer::{Proposer, ProposerId, QUEUED_BYTES};
 use crate::runtime::{blocking, watch};
 use crate::snapshot::{
-    SnapshotBuilder, SnapshotData, copy, decode_stored, durable_snapshot, encode_stored, meta_of, spawn_blocking,
+    SnapshotBuilder, SnapshotData, copy, decode_stored, durable_snapshot, encode_stored, meta_of, snapshot_of,
+    spawn_blocking,
 };
 use crate::sole_voter::SoleVoter;
-use crate::types::{LogId, StoredMembership, TypeConfig, log_id, position};
+use crate::types::{Entry, LogId, Membership, StoredMembership, TypeConfig, log_id, position};
 use crate::v2_clock::V2Clock;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
@@ -25,6 +27,7 @@ use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, RaftLogReader};
 use quorate_store::command::{Command, Commands, Op, Outcome, Reply, is_quick};
 use quorate_store::{Applied, Applier, Store};
 use quorate_types::proto::quorate::LeaseRemainder;
+use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -44,6 +47,8 @@ pub struct Listeners {
     pub observer: Arc<dyn Observer>,
     /// Position of the last entry that was applied.
     pub applied: watch::Sender<u64>,
+    /// The last membership that was applied.
+    pub membership: watch::Sender<Membership>,
     /// Notified when the members table changes.
     pub members_changed: watch::Sender<()>,
 }
@@ -66,6 +71,7 @@ impl Listeners {
             sole_voter: Arc::default(),
             observer: Arc::new(()),
             applied,
+            membership: watch::Sender::new(Membership::default()),
             members_changed: watch::Sender::new(()),
         };
         (listeners, position)
@@ -75,7 +81,9 @@ impl Listeners {
 pub struct StateMachine {
     applier: Applier,
     store: Store,
+    log: LogStore,
     listeners: Listeners,
+    transfers: Transfers,
     outcomes: Vec<Outcome>,
     /// A snapshot was installed that only the next start loads. Until then nothing is applied, and the applied position
     /// stays, so that no read takes the old state for the new one.
@@ -83,26 +91,52 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    pub fn new(applier: Applier, store: Store, listeners: Listeners) -> Self {
+    pub fn new(applier: Applier, store: Store, log: LogStore, listeners: Listeners) -> Self {
         Self {
+            log,
             applier,
             store,
             listeners,
+            transfers: Transfers::default(),
             outcomes: Vec::new(),
             awaits_restart: false,
         }
     }
 
+    /// The transfers of this state machine's snapshots.
+    pub(crate) fn transfers(&self) -> Transfers {
+        self.transfers.clone()
+    }
+
     /// Applies the committed entries that the store lacks. openraft would do that too, but it reads 64 entries at a
     /// time, whatever their size.
-    pub(crate) async fn replay(&mut self, mut log: LogStore) -> io::Result<()> {
-        let start = self.applied_state().await?.0.next_index();
+    pub(crate) async fn replay(&mut self) -> io::Result<()> {
+        let mut log = self.log.clone();
+        let (applied, stored) = self.applied_state().await?;
+        self.listeners.membership.send_replace(stored.membership().clone());
+        let start = applied.next_index();
         let end = log.read_committed().await?.next_index();
         if start >= end {
             return Ok(());
         }
         let entries = log.entries_stream(start..end).await;
         self.apply(pin!(entries.map_ok(|entry| (entry, None)))).await
+    }
+
+    /// Replaces a [placeholder](LogStore::entries_stream) by its entry. Reads ahead at most the `following` entries of
+    /// the same call, because later ones may not be committed.
+    fn load(&self, entry: Entry, following: usize, read_ahead: &mut VecDeque<Entry>) -> io::Result<Entry> {
+        if !matches!(&entry.payload, EntryPayload::Normal(batch) if batch.is_placeholder()) {
+            read_ahead.pop_front();
+            return Ok(entry);
+        }
+        let id = entry.log_id;
+        if read_ahead.is_empty() {
+            let end = id.index + 1 + following as u64;
+            *read_ahead = self.log.read_piece(id.index..end)?.into();
+        }
+        let loaded = read_ahead.pop_front().filter(|loaded| loaded.log_id == id);
+        loaded.ok_or_else(|| io::Error::other(format!("the log no longer has the committed entry {id}")))
     }
 
     /// Runs one step of apply. It stays on the thread of consensus if it is `quick` and the store will not make it wait.
@@ -180,11 +214,12 @@ impl StateMachine {
         Ok(())
     }
 
-    fn apply_membership(&mut self, at: Applied, id: LogId, membership: crate::types::Membership) -> io::Result<()> {
+    fn apply_membership(&mut self, at: Applied, id: LogId, membership: Membership) -> io::Result<()> {
         let stored = StoredMembership::new(Some(id), membership);
         self.applier
             .apply_empty(at, Some(encode_stored(&stored)))
             .map_err(io::Error::other)?;
+        self.listeners.membership.send_replace(stored.membership().clone());
         self.listeners.applied.send_replace(at.index);
         Ok(())
     }
@@ -209,8 +244,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut turn_commands = 0;
         let mut turn_bytes = 0;
+        let mut read_ahead = VecDeque::new();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            #[cfg(feature = "testing")]
+            if let Some(delay) = self.listeners.observer.apply_delay() {
+                crate::runtime::Process::block_on(delay).await;
+            }
+            let entry = self.load(entry, entries.size_hint().0, &mut read_ahead)?;
             let at = Applied {
                 index: position(entry.log_id.index),
                 term: entry.log_id.leader_id.term,
@@ -278,6 +319,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // No error, because the leader would send another snapshot.
             return Ok(());
         }
+        let membership = meta.last_membership.membership().clone();
+        self.listeners.membership.send_replace(membership);
         self.listeners.applied.send_replace(index);
         self.listeners.members_changed.send_replace(());
         self.listeners
@@ -287,7 +330,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
-        let snapshot = durable_snapshot(&self.store)?;
+        let snapshot = match self.transfers.interrupted_image() {
+            Some(image) => snapshot_of(image)?,
+            None => durable_snapshot(&self.store)?,
+        };
         Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
     }
 }

@@ -26,7 +26,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Batch, u64, EmptyNode>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, EmptyNode>;
+    type Payload = openraft::EntryPayload<Batch, Membership>;
     type Entry = openraft::Entry<CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = crate::runtime::Runtime;
     type Responder<T>

@@ -32,9 +32,8 @@ struct Measurements {
     synced_at: Option<Instant>,
     /// How long each member took for its last response to a vote request or a heartbeat.
     latencies: BTreeMap<u64, Duration>,
-    /// For each member that has voted for this one: the term of the vote, and the index up to which it had this
-    /// member's log.
-    logs: BTreeMap<u64, (u64, u64)>,
+    /// The most by which one of them has exceeded the one before, since this was last taken.
+    latency_rise: Duration,
     /// The pre-votes that this member has granted since its last campaign began: the time of the first one, and the
     /// greatest rank of their candidates.
     pre_vote_granted: Option<(Instant, Rank)>,
@@ -71,8 +70,13 @@ impl ElectionTimings {
 
     pub(crate) fn record_latency(&self, member: u64, took: Duration) {
         let mut measured = self.0.lock();
-        measured.latencies.insert(member, took);
+        let before = measured.latencies.insert(member, took).unwrap_or(took);
+        measured.latency_rise = measured.latency_rise.max(took.saturating_sub(before));
         measured.unreachable.remove(&member);
+    }
+
+    pub(crate) fn take_latency_rise(&self) -> Duration {
+        std::mem::take(&mut self.0.lock().latency_rise)
     }
 
     /// Records that `member` could not be asked for its vote. Returns false if that was known.
@@ -82,17 +86,6 @@ impl ElectionTimings {
 
     pub(crate) fn latency_of(&self, member: u64) -> Option<Duration> {
         self.0.lock().latencies.get(&member).copied()
-    }
-
-    /// Records that `member` has voted for this one in `term`, and has its log up to `index`.
-    pub(crate) fn record_log(&self, member: u64, term: u64, index: u64) {
-        self.0.lock().logs.insert(member, (term, index));
-    }
-
-    /// Whether `member` is known to have the leader's log of `term` up to `index`.
-    pub(crate) fn knows_log(&self, member: u64, term: u64, index: u64) -> bool {
-        let measured = self.0.lock().logs.get(&member).copied();
-        measured.is_some_and(|(of, upto)| of == term && index <= upto)
     }
 
     /// How long `target` needs to win an election after a leadership transfer: two syncs, its own and that of its

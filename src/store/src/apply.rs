@@ -33,8 +33,7 @@ use crate::command::{Commands, Outcome};
 use crate::error::Error;
 use crate::event::EventSink;
 use crate::mvcc::SLICE_KEYS;
-#[cfg(feature = "planted")]
-use crate::planted_bugs::{self, Bug};
+use crate::planted;
 use crate::state::compaction_progress::Progress;
 use crate::state::journal::Position;
 use crate::state::load::{RAFT_MEMBERSHIP_RECORD, Restored};
@@ -264,9 +263,7 @@ impl Writer {
         let first = out.len();
         let users_before = shared.users();
         let mut step = Step::new(&shared, entry.term, has_waiter);
-        let fresh = step.begin(origin, time);
-        #[cfg(feature = "planted")]
-        let fresh = fresh || planted_bugs::is(Bug::ExecutedTwice);
+        let fresh = step.begin(origin, time) || planted!(ExecutedTwice);
         if fresh {
             for (principal, command) in commands {
                 out.push(step.run(&principal, command)?);
@@ -278,8 +275,7 @@ impl Writer {
             let learners = shared.tables.read().members.learners();
             shared.learners.store(Arc::new(learners));
         }
-        #[cfg(feature = "planted")]
-        if planted_bugs::is(Bug::AppliedOutsideCommit) {
+        if planted!(AppliedOutsideCommit) {
             self.push_without_revision(entry, Vec::new(), Vec::new())?;
         }
         // Held across the push, so that a new feed finds this entry either in the backend or in its journal.
@@ -412,8 +408,7 @@ impl Writer {
         drop(synced_log);
         self.shared.compaction.restart(wanted);
         old.backend.retire();
-        #[cfg(feature = "planted")]
-        if planted_bugs::is(Bug::InstallWithoutResync) {
+        if planted!(InstallWithoutResync) {
             return Ok(());
         }
         if old.users() != self.shared.users() {

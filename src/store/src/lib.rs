@@ -28,7 +28,6 @@ pub mod error;
 pub mod event;
 pub mod lease_ttl;
 pub mod mvcc;
-#[cfg(feature = "planted")]
 pub mod planted_bugs;
 pub mod prefix_map;
 mod simulation_hooks;

@@ -1,7 +1,15 @@
-//! Deliberate bugs, one at a time, to verify that the simulations find them. Behind a feature that only tests switch
-//! on.
+//! Deliberate bugs of the store, of Raft and of backups, one at a time, to verify that the searches find them. Only the
+//! feature `planted`, which tests enable, can plant one. Without it, the compiler removes them.
 
 use std::cell::Cell;
+
+/// Whether a test has planted this [`Bug`].
+#[macro_export]
+macro_rules! planted {
+    ($bug:ident) => {
+        $crate::planted_bugs::is($crate::planted_bugs::Bug::$bug)
+    };
+}
 
 thread_local! {
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
@@ -25,8 +33,7 @@ pub enum Bug {
     /// A leader counts the reply of a member that has voted for another candidate since as a confirmation of its
     /// leadership.
     OtherVoteCounted,
-    /// A leader whose first followers don't respond relies on openraft's ReadIndex, which counts acknowledgements of
-    /// appends from before the read.
+    /// A leader whose first followers don't respond counts acknowledgements of appends from before the read.
     OldAckCounted,
     /// A leader revokes expired leases without confirming that it still leads, and an expiry that an earlier leader
     /// proposed is executed. Either check alone protects renewed leases, so this bug removes both.
@@ -51,19 +58,47 @@ pub enum Bug {
     RemovedCutOff,
     /// A batch is proposed although its callers have given up long ago.
     OldBatchTaken,
+    /// The only voter reads without a barrier, although a member without a vote may have applied more.
+    ReadIgnoresLearner,
+    /// A leader without a quorum goes on sending heartbeats.
+    HeartbeatsWithoutQuorum,
+    /// Consensus waits for apply once the queue between them is full.
+    LogWaitsForApply,
+    /// A member gets its vote only while it lacks few entries, however quickly it gets them.
+    CaughtUpByEntries,
     /// A member founds a cluster with the word of a quorum instead of that of every founder.
     FoundedByQuorum,
     /// A member takes a response of DNS that names too few members for the list of founders.
     FoundedFromPartialResponse,
     /// A member founds a cluster although it expects an existing one.
     ExpectedIdIgnored,
+    /// A backup takes two clusters with the same revision for the same history.
+    RevisionIsIdentity,
+    /// A backup accepts an unrelated cluster.
+    StrangerAdmitted,
+    /// A restore takes the last of several lineages, whichever was meant.
+    LastLineageWins,
+    /// Each restore of a backup raises the revision by the same step.
+    ConstantBump,
+    /// The writer of a backup reports what it remembers to have stored, instead of what the store has.
+    HealthFromMemory,
+    /// A backup counts as restorable although a part of it is encrypted for other recipients.
+    KeyChangeIgnored,
+    /// Pruning deletes old objects without checking that the newer ones can be restored.
+    PruneUnchecked,
+    /// The writer of a backup prunes by its own clock alone.
+    OwnClockPrunes,
+    /// A restore to a time ignores that the clock has jumped back.
+    ClockTrusted,
 }
 
 /// Plants a bug on the current thread, or removes it.
+#[cfg(feature = "planted")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
 
+#[inline(always)]
 pub fn is(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
+    cfg!(feature = "planted") && PLANTED.get() == Some(bug)
 }

@@ -35,10 +35,16 @@ fn finish(call: impl FnOnce(quorate_wal::Done)) {
     receiver.recv().unwrap().unwrap();
 }
 
+/// The entries that apply gets before the first error, and whether it gets all.
 async fn read(store: &LogStore, range: impl RangeBounds<u64> + Clone + Debug + Send) -> (Vec<u64>, bool) {
-    let found: Vec<_> = store.clone().entries_stream(range).await.collect().await;
-    let whole = found.iter().all(Result::is_ok);
-    (found.into_iter().flatten().map(|entry| entry.index()).collect(), whole)
+    let placeholders: Vec<_> = store.clone().entries_stream(range).await.collect().await;
+    let load = |placeholder: &io::Result<Entry>| {
+        let index = placeholder.as_ref().ok()?.index();
+        Some(store.read_piece(index..index + 1).ok()?[0].index())
+    };
+    let found: Vec<u64> = placeholders.iter().map_while(load).collect();
+    let whole = found.len() == placeholders.len();
+    (found, whole)
 }
 
 fn indexes(range: Range<u64>, whole: bool) -> (Vec<u64>, bool) {
@@ -57,9 +63,8 @@ async fn a_stream_that_starts_below_the_log_is_an_error() {
     assert_eq!(read(&store, ..).await, indexes(4..10, true));
     assert_eq!(read(&store, 8..).await, indexes(8..10, true));
     assert_eq!(read(&store, 5..5).await, indexes(0..0, true));
-    // A replication stream that was closed before a purge or a truncation gets no entries, and no error that would
-    // end consensus.
-    assert_eq!(store.limited_get_log_entries(2, 8).await.unwrap().len(), 0);
+    assert!(store.limited_get_log_entries(2, 8).await.is_err());
+    // A replication stream that was closed before a truncation gets no entries, and no error that would end consensus.
     assert_eq!(store.limited_get_log_entries(12, 14).await.unwrap().len(), 0);
     assert_eq!(store.limited_get_log_entries(4, 8).await.unwrap().len(), 4);
     assert_eq!(store.limited_get_log_entries(4, 4).await.unwrap().len(), 0);
@@ -86,8 +91,19 @@ async fn entries_purged_during_a_stream_are_an_error() {
     assert_eq!(stream.next().await.unwrap().unwrap().index(), 0);
     finish(|done| store.wal.purge(to_pos(log_id(1, 12)), done));
     let rest: Vec<_> = stream.collect().await;
-    assert!(rest.last().unwrap().is_err());
-    assert!(rest.len() < 13);
+    assert!(rest[0].is_err());
+}
+
+/// openraft collects the whole stream before apply begins.
+#[tokio::test]
+async fn a_stream_holds_no_payloads_and_a_piece_is_bounded() {
+    let (_dir, mut store) = store();
+    append(&store, 10..20, READ_BYTES / 3);
+    let entries: Vec<_> = store.entries_stream(10..20).await.map(Result::unwrap).collect().await;
+    let is_placeholder =
+        |entry: &&Entry| matches!(&entry.payload, EntryPayload::Normal(batch) if batch.is_placeholder());
+    assert_eq!(entries.iter().filter(is_placeholder).count(), 10);
+    assert_eq!(store.read_piece(10..20).unwrap().len(), 2);
 }
 
 /// Whether the call that saves a committed vote returns while the disk hangs.

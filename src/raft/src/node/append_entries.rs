@@ -2,64 +2,78 @@
 
 use super::Shared;
 use crate::handle::read_state;
+use crate::peer::message::AppendRange;
 use crate::types::{LogId, TypeConfig, position};
 use futures_util::FutureExt;
-use openraft::error::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::errors::RaftError;
+use openraft::raft::{AppendEntriesRequest, AppendResult};
+use quorate_store::planted;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
-/// A healthy disk syncs within this time the appends that are pending when a heartbeat arrives.
-const SYNC_TIMEOUT: Duration = Duration::from_millis(20);
+/// openraft responds to a heartbeat within this time, unless it waits for something else.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(20);
 
 impl Shared {
     /// Handles an append, or a heartbeat, which is an append without entries.
-    ///
-    /// openraft responds to a heartbeat only when all entries before it are durable. With a disk that needs a second
-    /// for a sync, the leader would lose its lease although this member follows it. So the response to a heartbeat does
-    /// not wait for a slow disk. It confirms that this member follows the leader of that vote, and that the entries
-    /// that the leader knew to be durable here still are.
     pub(crate) async fn append(
         &self,
-        request: AppendEntriesRequest<TypeConfig>,
+        mut request: AppendEntriesRequest<TypeConfig>,
         is_awaited: bool,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
-        let is_empty = request.entries.is_empty();
+    ) -> Result<AppendResult<TypeConfig>, RaftError<TypeConfig>> {
+        request.leader_commit = self.commit_within_window(&request);
+        let has_entries = !request.entries.is_empty();
         let vote = request.vote;
         let known = request.prev_log_id;
         // The request must enter openraft's queue at this first poll. If the task had used up its budget, tokio would
         // put it off, and wake the waiting appends in reverse order. The leader would then get a conflict for an entry
         // that it has just seen acknowledged.
         let mut response = pin!(unconstrained(self.raft.append_entries(request)));
-        if !is_empty {
+        if has_entries {
             return response.await;
         }
         if !is_awaited {
             // The report of a commit. Waiting for the sync of the entries before it would only take memory.
-            return response.now_or_never().unwrap_or(Ok(AppendEntriesResponse::Success));
+            return response.now_or_never().unwrap_or(Ok(Ok(None)));
         }
-        if let Ok(response) = timeout(SYNC_TIMEOUT, &mut response).await {
+        if let Ok(response) = timeout(HEARTBEAT_TIMEOUT, &mut response).await {
             return response;
         }
-        // openraft logs an error when it is called after its end, so don't ask it for its state while the node stops.
-        if self.stopping.load(Ordering::Acquire) {
-            return response.await;
-        }
-        // openraft handles calls in order. So it has processed the heartbeat when it responds to this one, and the vote
-        // is current.
-        let now = read_state(&self.raft, |state| *state.vote_ref()).await;
-        let now = now.map_err(RaftError::Fatal)?;
-        if now == vote && known.is_none_or(|known| self.is_durable(known)) {
-            return Ok(AppendEntriesResponse::Success);
+        // openraft sends no response while a snapshot is being installed, and the leader could lose its quorum over that.
+        // It still handles calls, in their order. So the vote here is that after the heartbeat.
+        let follows = read_state(&self.raft, move |state| *state.vote_ref() == vote).await?;
+        let is_durable = |entry: LogId| self.flushed.holds(position(entry.index)) && self.log.contains(entry);
+        if follows && known.is_none_or(is_durable) {
+            return Ok(Ok(known));
         }
         response.await
     }
 
-    fn is_durable(&self, entry: LogId) -> bool {
-        self.flushed.holds(position(entry.index)) && self.log.contains(entry)
+    /// The committed entry to report to openraft: the leader's, or an earlier one while apply is far behind. openraft
+    /// queues each commit for apply, and stops the log when that queue is full. So a hanging store would cost the
+    /// cluster a voter. Each later append or heartbeat repeats the leader's commit.
+    fn commit_within_window(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        let commit = request.leader_commit?;
+        if planted!(LogWaitsForApply) {
+            return Some(commit);
+        }
+        // openraft's indexes begin with 0.
+        let index_max = *self.applied.borrow() + self.apply_window - 1;
+        if commit.index <= index_max {
+            return Some(commit);
+        }
+        let AppendRange { prev, last } = AppendRange::of(request);
+        if last?.index <= index_max {
+            return last;
+        }
+        // The entries in this member's log are the leader's only up to one that both have.
+        let shared = prev.filter(|prev| self.log.contains(*prev))?;
+        let committed_here = position(commit.index.min(shared.index));
+        self.withheld_commit.fetch_max(committed_here, Ordering::Relaxed);
+        self.log.id_at(index_max.min(shared.index))
     }
 }
 
@@ -108,7 +122,7 @@ mod tests {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let responses = runtime.block_on(runtime.spawn(connection)).unwrap();
-        assert!(responses.iter().all(AppendEntriesResponse::is_success), "{responses:?}");
+        assert!(responses.iter().all(Result::is_ok), "{responses:?}");
         node.stop(Duration::from_secs(60));
     }
 }

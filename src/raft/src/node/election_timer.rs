@@ -7,8 +7,8 @@
 //!   a vote given or requested ── measured time of an election, plus 3/8 to 5/8 of a timeout ──► the next campaign
 //! ```
 //!
-//! A voter waits another quarter of a timeout if one with a higher priority can campaign. [`leader_exit`] campaigns
-//! earlier if the leader's process has ended.
+//! A voter waits another quarter of a timeout if one with a higher priority can campaign, and two more timeouts if it
+//! has [abdicated](super::abdication). [`leader_exit`] campaigns earlier if the leader's process has ended.
 //!
 //! [`leader_exit`]: super::leader_exit
 //!
@@ -16,12 +16,11 @@
 //! contact with a leader they refuse, and no term changes.
 
 use super::Shared;
+use crate::handle::RoleWatch;
 use crate::runtime::random_up_to;
 use crate::types::TypeConfig;
-use openraft::async_runtime::WatchReceiver;
-use openraft::error::Fatal;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use openraft::errors::Fatal;
+use quorate_store::planted;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +33,7 @@ const START_JITTER: Duration = Duration::from_millis(20);
 /// Campaigns while no member leads, until consensus ends. `founds`: this start creates the cluster, so its other
 /// members may not be running yet.
 pub(super) async fn run(shared: Arc<Shared>, founds: bool) {
-    let mut metrics = shared.raft.server_metrics();
+    let mut roles = RoleWatch::new(&shared.raft);
     let mut jitter = random_up_to(shared.election_timeout / 4);
     let first = if founds {
         retry_delay(shared.election_timeout, jitter)
@@ -43,20 +42,17 @@ pub(super) async fn run(shared: Arc<Shared>, founds: bool) {
     };
     let first = Instant::now() + first;
     loop {
-        let (voters, leads) = {
-            let metrics = WatchReceiver::borrow_and_update(&mut metrics);
-            let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-            (voters, metrics.state.is_leader())
-        };
+        let role = roles.current();
+        let voters: BTreeSet<u64> = role.membership.voter_ids().collect();
         let at = shared.next_campaign(&voters, jitter);
         let is_only_voter = voters.iter().eq([&shared.identity.member]);
         let at = if is_only_voter { at } else { at.max(Some(first)) };
-        if leads || at.is_some_and(|at| at > Instant::now()) {
+        if role.leads || at.is_some_and(|at| at > Instant::now()) {
             tokio::select! {
                 biased;
-                changed = WatchReceiver::changed(&mut metrics) => if changed.is_err() { return },
+                changed = roles.changed(&role) => if changed.is_err() { return },
                 // Compute the time again before a campaign, because the leader may have sent a message meanwhile.
-                () = sleep_until(at.unwrap_or(first)), if !leads => {}
+                () = sleep_until(at.unwrap_or(first)), if !role.leads => {}
             }
             continue;
         }
@@ -87,7 +83,9 @@ impl Shared {
             return over;
         };
         let goes_first = |id: &u64| *id != contact.leader && self.priorities.is_preferred(*id);
-        let precedence = if voters.iter().any(goes_first) {
+        let precedence = if *self.has_abdicated.borrow() {
+            self.election_timeout * 2
+        } else if voters.iter().any(goes_first) {
             self.election_timeout / 4
         } else {
             Duration::ZERO
@@ -97,8 +95,7 @@ impl Shared {
 
     pub(super) async fn campaign(&self, pre_vote: bool) -> Result<(), Fatal<TypeConfig>> {
         self.timings.campaign_started();
-        #[cfg(feature = "planted")]
-        let pre_vote = pre_vote && !planted_bugs::is(Bug::NoPreVote);
+        let pre_vote = pre_vote && !planted!(NoPreVote);
         self.raft.trigger().elect(pre_vote).await
     }
 }

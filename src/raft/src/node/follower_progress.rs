@@ -9,8 +9,11 @@ use quorate_types::proto::quorate::peer::{InSync, in_sync_response};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A learner may be promoted when it has this share of the leader's log, as in etcd.
-const IN_SYNC_PERCENT: u64 = 90;
+/// A learner may be promoted if it syncs the committed entries within this many election timeouts.
+const PROMOTION_LAG_ELECTIONS: u32 = 2;
+
+/// How often the learner's progress is checked meanwhile.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Pause before the next attempt when no leader is known or the leader can't be reached.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -51,7 +54,7 @@ impl Node {
         let mut leadership = self.leadership();
         loop {
             let leader = leadership.borrow_and_update().leader;
-            if let Some(known) = shared.is_in_sync_here(learner) {
+            if let Some(known) = shared.is_in_sync_here(learner).await {
                 return Ok(known);
             }
             if let Some(leader) = leader {
@@ -78,10 +81,35 @@ impl Node {
 
 impl Shared {
     /// `None`: this member does not lead.
-    pub(crate) fn is_in_sync_here(&self, learner: u64) -> Option<bool> {
-        let own = self.last_log()?;
-        let matched = self.matched(learner);
-        Some(u128::from(matched) * 100 >= u128::from(own) * u128::from(IN_SYNC_PERCENT))
+    pub(crate) async fn is_in_sync_here(&self, learner: u64) -> Option<bool> {
+        let committed = self.cluster_committed();
+        let deadline = tokio::time::Instant::now() + self.election_timeout * PROMOTION_LAG_ELECTIONS;
+        loop {
+            self.last_log()?;
+            let is_connected = self.network.connected(Duration::ZERO).contains(&learner);
+            let responds = self.has_responded(learner, self.election_timeout);
+            if responds && self.matched(learner) >= committed.max(1) {
+                return Some(true);
+            }
+            if !(is_connected || responds) || tokio::time::Instant::now() >= deadline {
+                return Some(false);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a quorum has responded to this member, if it has just been elected. openraft takes no writes before
+    /// that. A follower's first batch arrives at about the same time, and a refusal would cost it a round trip.
+    pub(super) async fn wait_until_followed(&self) {
+        let mut metrics = self.raft.data_metrics();
+        let followed = async {
+            while self.leads() && metrics.borrow_and_update().last_quorum_acked.is_none() {
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(self.election_timeout / 2, followed).await;
     }
 
     /// The position of this leader's last entry. `None`: this member does not lead.

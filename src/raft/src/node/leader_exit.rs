@@ -13,7 +13,7 @@ use super::{LastLeaderContact, Shared};
 use crate::handle::read_state;
 use crate::runtime::random_up_to;
 use crate::types::{TypeConfig, Vote};
-use openraft::error::Fatal;
+use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -64,6 +64,10 @@ impl Shared {
     /// Campaigns until an election begins, or until the leader sends a message.
     async fn replace(&self, contact: LastLeaderContact) -> Result<(), Fatal<TypeConfig>> {
         self.end_lease(contact).await?;
+        if *self.has_abdicated.borrow() {
+            // This member votes, and leaves its own campaign to `election_timer`.
+            return Ok(());
+        }
         let own = self.priorities.own_rank();
         let goes_first = |id: &u64| *id != contact.leader && self.priorities.rank_of(*id) > own;
         let ahead = self.voters().into_iter().filter(goes_first).count();
@@ -83,11 +87,10 @@ impl Shared {
         Ok(())
     }
 
-    /// Lets openraft ask for pre-votes and grant them. It ends the lease for a leadership transfer, and no member
-    /// campaigns because of a transfer whose target is the leader itself.
+    /// Ends the lease of a leader that has exited, once in its term.
     async fn end_lease(&self, contact: LastLeaderContact) -> Result<(), Fatal<TypeConfig>> {
         let LastLeaderContact { term, leader, .. } = contact;
-        if self.ended_lease_term.swap(term, Ordering::Relaxed) == term {
+        if self.exited_term.swap(term, Ordering::Relaxed) == term {
             return Ok(());
         }
         info!(
@@ -96,7 +99,14 @@ impl Shared {
             "the leader seems to have exited; not waiting for the election timeout"
         );
         self.timings.forget_pre_votes();
-        let transfer = TransferLeaderRequest::new(Vote::new_committed(term, leader), leader, None);
+        self.disable_lease(Vote::new_committed(term, leader)).await
+    }
+
+    /// Lets openraft ask for pre-votes and grant them. It ends the lease for a leadership transfer, and no member
+    /// campaigns because of a transfer whose target is the leader itself.
+    pub(super) async fn disable_lease(&self, leader: Vote) -> Result<(), Fatal<TypeConfig>> {
+        self.ended_lease_term.store(leader.leader_id.term, Ordering::Relaxed);
+        let transfer = TransferLeaderRequest::new(leader, leader.leader_id.voted_for, None);
         self.raft.handle_transfer_leader(transfer).await.map(drop)
     }
 

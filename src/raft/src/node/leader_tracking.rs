@@ -5,16 +5,15 @@
 //! contact with a quorum.
 
 use super::{LastLeaderContact, Shared};
-use crate::handle::RaftHandle;
+use crate::handle::{RaftHandle, RoleWatch};
 use crate::leadership::Leadership;
 use crate::lessor::StoredLease;
 use crate::proposer::ProposeError;
 use crate::runtime::blocking;
 use crate::types::{TypeConfig, position};
 use openraft::async_runtime::{Instant as _, WatchReceiver};
-use openraft::error::Fatal;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use openraft::errors::Fatal;
+use quorate_store::planted;
 use quorate_store::tables::v2::Tree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,28 +36,18 @@ pub(super) async fn run(
     heartbeat: Duration,
     found: u64,
 ) {
-    // These metrics change only with roles, votes and membership. The full `metrics` would wake this task several times
-    // a batch.
-    let mut metrics = shared.raft.server_metrics();
+    let mut roles = RoleWatch::new(&shared.raft);
     let mut led_term = None;
     let mut won: Option<(u64, Instant)> = None;
     let mut ticks = interval(heartbeat);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let (term, leader) = {
-            // Take both from the vote, which is durable: `current_leader` may be ahead of it and belong to a later
-            // term.
-            let vote = metrics.borrow_and_update().vote;
-            (vote.leader_id.term, vote.committed.then_some(vote.leader_id.voted_for))
-        };
+        let role = roles.current();
+        // Take both from the vote, which is durable: `current_leader` may be ahead of it and belong to a later term.
+        let term = role.vote.leader_id.term;
+        let leader = role.vote.committed.then_some(role.vote.leader_id.voted_for);
         let own = shared.identity.member;
-        // openraft's timer fires five times per heartbeat interval, and only a leader with peers has a use for it.
-        let has_peers = metrics
-            .borrow_watched()
-            .membership_config
-            .nodes()
-            .any(|(id, _)| *id != own);
-        shared.raft.runtime_config().tick(leader == Some(own) && has_peers);
+        shared.end_failed_transfer(&role);
         let leader = leader.filter(|leader| *leader != own || term > found);
         if leader != Some(own) {
             shared.lessor.follow();
@@ -77,7 +66,7 @@ pub(super) async fn run(
                     led_term = Some(term);
                     shared.leading.send_replace(true);
                 }
-                changed = metrics.changed() => match changed {
+                changed = roles.changed(&role) => match changed {
                     Ok(()) => continue,
                     Err(_) => break,
                 },
@@ -91,7 +80,7 @@ pub(super) async fn run(
         }
         tokio::select! {
             biased;
-            changed = metrics.changed() => if changed.is_err() { break },
+            changed = roles.changed(&role) => if changed.is_err() { break },
             _ = ticks.tick() => {}
         }
     }
@@ -168,8 +157,7 @@ impl Shared {
         if self.voters() == own {
             return true;
         }
-        #[cfg(feature = "planted")]
-        if planted_bugs::is(Bug::LeaseRenewedByDeposed) {
+        if planted!(LeaseRenewedByDeposed) {
             return true;
         }
         let data = self.raft.data_metrics();

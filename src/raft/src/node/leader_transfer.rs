@@ -1,18 +1,20 @@
-//! Transfers leadership: on request, and before the leader stops.
+//! Transfers leadership, to the voter that the operator or the [policy](crate::leader_policy) has chosen.
 //!
 //! openraft takes no writes and sends no heartbeats once a transfer has begun, so a target that can't take over costs
 //! an election timeout. The target is therefore a voter that has responded lately and has the whole log. Meanwhile
 //! writes wait in the proposer's queue; they are sent to the next leader.
 
 use super::{Node, Shared};
-use crate::handle::read_state;
+use crate::handle::Role;
+use crate::leader_policy::{Trouble, successors};
 use crate::leadership::LeadershipWatch;
-use crate::types::{TypeConfig, Vote};
+use crate::proposer::Proposer;
+use crate::types::TypeConfig;
 use openraft::async_runtime::WatchReceiver;
-use openraft::error::Fatal;
-use openraft::raft::VoteRequest;
+use openraft::errors::Fatal;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -23,8 +25,8 @@ const TARGET_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often the target's progress is checked while it catches up.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A target that lacks at most this many committed entries keeps up, because those may be in flight.
-const LAG_MAX: u64 = 16;
+/// A leader that has abdicated stays out of the election for this many election timeouts, because it would win.
+const ABDICATION_ELECTIONS: u32 = 4;
 
 /// Why leadership was not transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +43,20 @@ pub enum TransferError {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     term: u64,
-    target: u64,
+    /// When it counts as failed.
+    deadline: Instant,
+}
+
+/// Holds back the writes, and other attempts at a transfer, until it is dropped.
+struct Attempt<'a> {
+    proposer: &'a Proposer,
+    _only_one: MutexGuard<'a, ()>,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        self.proposer.set_paused(false);
+    }
 }
 
 impl Node {
@@ -58,17 +73,14 @@ impl Node {
             return Err(TransferError::BadTarget);
         }
         let next_leader = async {
-            if let Some(leader) = shared.transfer_to_one_of(&[target]).await {
-                return Some(leader);
-            }
-            // This member has voted, and the election goes on. A slow sync can delay it for any time.
-            shared.proposer.set_paused(false);
+            let if_responding = || Vec::from_iter(shared.responds(target).then_some(target));
+            shared.transfer_to_one_of(if_responding).await;
+            // This member has voted, but a slow sync can delay the end of the election for any time.
             let mut leadership = self.leadership();
             let elected = leadership.wait_for(|now| now.leader.is_some()).await;
             elected.ok()?.leader
         };
         let transferred = timeout(limit, next_leader).await;
-        shared.proposer.set_paused(false);
         // Another voter may have been elected because the target did not respond.
         match transferred {
             Ok(Some(leader)) if leader == target => Ok(()),
@@ -90,10 +102,7 @@ impl Node {
         }
         // Add the time that the slowest voter needs, so that distant voters can take over too.
         let slow = others.iter().map(|id| shared.timings.takeover_time(*id)).max();
-        let transferred = timeout(limit + slow.unwrap_or_default(), shared.transfer_to_one_of(&others))
-            .await
-            .is_ok();
-        shared.proposer.set_paused(false);
+        let transferred = shared.resign(limit + slow.unwrap_or_default()).await;
         if !transferred {
             warn!("no voter took over leadership in time");
         }
@@ -108,69 +117,81 @@ impl Shared {
         metrics.membership_config.voter_ids().collect()
     }
 
-    /// Tries the candidates until this member no longer leads. Returns the new leader if it is known.
-    ///
-    /// Writes wait only while a candidate is being tried. When no candidate can be tried, they are proposed as usual.
-    /// The caller must call [`Proposer::set_paused`](crate::proposer::Proposer::set_paused) with `false` afterwards,
-    /// also when it drops the future.
-    pub(super) async fn transfer_to_one_of(&self, candidates: &[u64]) -> Option<u64> {
+    /// Whether a voter is connected, and has lately responded to this leader.
+    pub(super) fn responds(&self, voter: u64) -> bool {
+        self.connected().contains(&voter) && self.has_responded(voter, self.election_timeout)
+    }
+
+    /// Hands over because this member is leaving. Returns false if it still leads after `limit`.
+    pub(super) async fn resign(&self, limit: Duration) -> bool {
+        let candidates = || {
+            let successors = successors(&self.facts(Some(Trouble::Leaving)));
+            successors.iter().map(|handover| handover.target).collect()
+        };
+        timeout(limit, self.transfer_to_one_of(candidates)).await.is_ok()
+    }
+
+    /// Tries the candidates in their order until this member no longer leads. Writes wait only while a candidate is
+    /// being tried.
+    async fn transfer_to_one_of(&self, candidates: impl Fn() -> Vec<u64>) {
         let mut leadership = self.view.leadership.subscribe();
         let mut tried = BTreeSet::new();
-        loop {
-            let connected = self.network.connected(Duration::ZERO);
-            let mut untried = candidates.to_vec();
-            untried.retain(|id| {
-                !tried.contains(id) && connected.contains(id) && self.has_responded(*id, self.election_timeout)
-            });
-            untried.sort_by_cached_key(|id| self.preference(*id));
-            let Some(target) = untried.pop() else {
+        while self.leads() {
+            let mut untried = candidates();
+            untried.retain(|id| !tried.contains(id));
+            let Some((&target, later)) = untried.split_first() else {
                 // No candidate is left to try: start over, because some may be reachable again.
                 tried.clear();
-                self.proposer.set_paused(false);
                 sleep(POLL_INTERVAL).await;
-                if !self.leads() {
-                    return leadership.borrow().leader;
-                }
                 continue;
             };
             tried.insert(target);
-            self.proposer.set_paused(true);
+            let _attempt = self.begin_attempt().await;
             let target_timeout = TARGET_TIMEOUT + self.timings.takeover_time(target);
-            if !self.wait_for_whole_log(target, target_timeout).await && !untried.is_empty() {
+            if !self.wait_for_whole_log(target, target_timeout).await && !later.is_empty() {
                 continue;
             }
-            self.begin_transfer(target).await.ok()?;
-            if let Ok(leader) = timeout(
+            if self.begin_transfer(target, self.election_timeout).await.is_err() {
+                return;
+            }
+            let _ = timeout(
                 target_timeout,
                 wait_for_other_leader(&mut leadership, self.identity.member),
             )
-            .await
-            {
-                return leader;
-            }
+            .await;
         }
     }
 
-    /// Orders the targets of a transfer: fit ones first, by priority among those that keep up, and then by the length of
-    /// their logs.
-    fn preference(&self, target: u64) -> (bool, Option<u32>, u64) {
-        let matched = self.matched(target);
-        let keeps_up = matched + LAG_MAX >= self.cluster_committed();
-        let priority = keeps_up.then(|| self.priorities.rank_of(target).priority);
-        (self.is_fit(target), priority, matched)
+    /// Makes one attempt at a transfer. Gives up after a short pause of the writes if the target has not synced the whole
+    /// log by then.
+    pub(super) async fn transfer_if_caught_up(&self, target: u64) {
+        let mut leadership = self.view.leadership.subscribe();
+        let _attempt = self.begin_attempt().await;
+        let limit = self.election_timeout / 2 + self.takeover_time(target);
+        if self.wait_for_whole_log(target, limit).await
+            && self.begin_transfer(target, self.election_timeout).await.is_ok()
+        {
+            let elsewhere = wait_for_other_leader(&mut leadership, self.identity.member);
+            let _ = timeout(self.election_timeout + limit, elsewhere).await;
+        }
     }
 
-    /// Makes one attempt at a transfer that is not needed, and returns whether another member leads afterwards. Gives up
-    /// after a short pause of the writes if the target has not synced the whole log by then.
-    pub(super) async fn transfer_if_caught_up(&self, target: u64) -> bool {
+    /// Gives up leadership even if no voter has the whole log. The target then refuses the transfer, but the heartbeats
+    /// end, so the others elect one of themselves.
+    pub(super) async fn abdicate(&self, target: u64) {
+        self.has_abdicated.send_replace(true);
         let mut leadership = self.view.leadership.subscribe();
-        self.proposer.set_paused(true);
-        let limit = self.election_timeout / 2 + self.timings.takeover_time(target);
-        let is_begun = self.wait_for_whole_log(target, limit).await && self.begin_transfer(target).await.is_ok();
-        let elsewhere = wait_for_other_leader(&mut leadership, self.identity.member);
-        let is_done = is_begun && timeout(self.election_timeout + limit, elsewhere).await.is_ok();
-        self.proposer.set_paused(false);
-        is_done
+        let patience = self.election_timeout * ABDICATION_ELECTIONS;
+        if self.begin_transfer(target, patience).await.is_ok() {
+            let _ = timeout(patience, wait_for_other_leader(&mut leadership, self.identity.member)).await;
+        }
+    }
+
+    async fn begin_attempt(&self) -> Attempt<'_> {
+        let _only_one = self.transferring.lock().await;
+        let proposer = &self.proposer;
+        proposer.set_paused(true);
+        Attempt { proposer, _only_one }
     }
 
     /// Returns false if `target` lacks entries after `limit`, or if this member no longer leads.
@@ -187,43 +208,38 @@ impl Shared {
         }
     }
 
-    async fn begin_transfer(&self, target: u64) -> Result<(), Fatal<TypeConfig>> {
+    /// This member campaigns itself if the others have begun no election after `patience`.
+    async fn begin_transfer(&self, target: u64, patience: Duration) -> Result<(), Fatal<TypeConfig>> {
         info!(target = format_args!("{target:x}"), "transferring leadership");
         let term = self.view.leadership.borrow().term;
-        *self.last_transfer.lock() = Some(Transfer { term, target });
+        let deadline = Instant::now() + patience + self.takeover_time(target);
+        self.last_transfer.lock().get_or_insert(Transfer { term, deadline });
         self.raft.trigger().transfer_leader(target).await
     }
 
-    /// Ends this leader's term if it has begun a transfer and is the only voter. That happens when the target's removal
-    /// is appended just before the transfer begins. No other member would ever campaign, so writes would fail for good.
-    ///
-    /// openraft can't cancel a transfer, and a leader can't campaign. So this member votes for the target in the next
-    /// term, which is always safe, and then wins the term after it.
-    pub(super) async fn end_transfer_without_successor(&self) {
-        let Some(Transfer { term, target }) = *self.last_transfer.lock() else {
+    /// Lets this leader campaign if no other member has taken over in time. openraft can't cancel a transfer, and this
+    /// member may be the only one that can win. Only openraft's own election timer makes a leader campaign, so that
+    /// timer runs until the term has ended.
+    pub(super) fn end_failed_transfer(&self, role: &Role) {
+        let mut last_transfer = self.last_transfer.lock();
+        let Some(transfer) = last_transfer.as_mut() else {
             return;
         };
-        let is_same_term = self.view.leadership.borrow().term == term;
-        if !is_same_term || !self.voters().iter().eq([&self.identity.member]) {
-            return;
+        if !role.leads || role.vote.leader_id.term != transfer.term {
+            *last_transfer = None;
+            self.raft.runtime_config().elect(false);
+        } else if transfer.deadline <= Instant::now() {
+            // At each call, because this member would otherwise yield for good to a candidate that can't win.
+            self.timings.campaign_started();
+            self.raft.runtime_config().elect(true);
         }
-        let Ok(last_log_id) = read_state(&self.raft, |state| state.log_ids.last().copied()).await else {
-            return;
-        };
-        warn!("no other voter is left to take over leadership; starting a new term");
-        let mut request = VoteRequest::new(Vote::new(term + 1, target), last_log_id);
-        request.leadership_transfer = true;
-        // This fails only if consensus has ended.
-        let _ = self.raft.vote(request).await;
     }
 }
 
 /// Returns when another member is known to lead.
-async fn wait_for_other_leader(leadership: &mut LeadershipWatch, own: u64) -> Option<u64> {
-    let elsewhere = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != own));
-    let leader = elsewhere.await.map(|now| now.leader);
-    match leader {
-        Ok(leader) => leader,
-        Err(_) => std::future::pending().await,
-    }
+async fn wait_for_other_leader(leadership: &mut LeadershipWatch, own: u64) {
+    // This can't fail, because the node owns the sender.
+    let _ = leadership
+        .wait_for(|now| now.leader.is_some_and(|leader| leader != own))
+        .await;
 }

@@ -12,33 +12,29 @@
 
 use super::Shared;
 use super::leases::LeaseError;
-use crate::read_index::Arrival;
 use openraft::async_runtime::WatchReceiver;
+use quorate_store::planted;
 
 /// Where a request comes from, with what is known of the time at which it was made.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
     /// A client of this member, or one of its tasks.
-    Local(Arrival),
+    Local,
     /// Another member. Its last vote was of the term `voted` when it forwarded the request.
     Peer { member: u64, voted: u64 },
 }
 
 impl Shared {
-    /// Returns `Ok` if no leader after `term` had been elected when the caller made its request. The caller sets the
-    /// time limit.
-    pub(super) async fn confirm_leadership(&self, term: u64, caller: Caller) -> Result<(), LeaseError> {
-        #[cfg(feature = "planted")]
-        if quorate_store::planted_bugs::is(quorate_store::planted_bugs::Bug::LeaseRenewedByDeposed)
-            || quorate_store::planted_bugs::is(quorate_store::planted_bugs::Bug::StaleLeaseRevoke)
-        {
-            return Ok(());
+    /// Returns `Ok` if no leader after `term` had been elected when the caller made its request, with a committed
+    /// position that covers every entry acknowledged by then. The caller sets the time limit.
+    pub(super) async fn confirm_leadership(&self, term: u64, caller: Caller) -> Result<u64, LeaseError> {
+        if planted!(LeaseRenewedByDeposed) || planted!(StaleLeaseRevoke) {
+            return Ok(self.cluster_committed().max(*self.applied.borrow()));
         }
         let confirmed = match caller {
-            _ if self.sole_voter.is_active() => Ok(()),
-            Caller::Local(arrival) if self.barrier.has_confirmed_since(arrival, term) => Ok(()),
-            Caller::Local(_) => self.barrier.index().await.map(drop),
-            Caller::Peer { member, voted } => self.barrier.index_for(&self.raft, member, voted).await.map(drop),
+            Caller::Local if self.barrier.is_open() => Ok(*self.applied.borrow()),
+            Caller::Local => self.barrier.index().await,
+            Caller::Peer { member, voted } => self.barrier.index_for(&self.raft, member, voted).await,
         };
         // The barrier also fails if this member learns of another leader while it asks. The caller should then query
         // that leader.

@@ -37,20 +37,21 @@ pub(super) async fn run(shared: Arc<Shared>, period: Duration) {
 }
 
 impl Shared {
-    /// Resets the remaining time in the log to the full TTL, because a client renews the lease. A task of its own waits
-    /// for the outcome, even if the client gives up: until there is one, the lease can't be renewed.
-    pub(super) fn reset_checkpoint(&self, term: u64, id: i64) {
-        let full = Remainder { id, remaining_secs: 0 };
+    /// Resets the remaining times in the log to the full TTLs, because a client renews the leases. A task of its own
+    /// waits for the outcome, even if the client gives up: until there is one, the leases can't be renewed.
+    pub(super) fn reset_checkpoints(&self, term: u64, ids: Vec<i64>) {
+        let full = ids.iter().map(|&id| Remainder { id, remaining_secs: 0 }).collect();
         let lessor = self.lessor.clone();
-        match self.proposer.propose(&checkpoint(term, vec![full])) {
+        let fail = move || ids.into_iter().for_each(|id| lessor.checkpoint_failed(term, id));
+        match self.proposer.propose(&checkpoint(term, full)) {
             Ok(response) => {
                 crate::runtime::spawn(async move {
                     if !matches!(response.await, Ok(Ok(_))) {
-                        lessor.checkpoint_failed(term, id);
+                        fail();
                     }
                 });
             }
-            Err(_) => lessor.checkpoint_failed(term, id),
+            Err(_) => fail(),
         }
     }
 }

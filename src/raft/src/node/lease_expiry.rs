@@ -34,9 +34,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
     scan.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         scan.tick().await;
+        shared.trim_lease_backlog();
         while let Some(term) = shared.lessor.is_due() {
-            let caller = Caller::Local(shared.barrier.arrival());
-            if shared.confirm_leadership(term, caller).await.is_err() {
+            if shared.confirm_leadership(term, Caller::Local).await.is_err() {
                 break;
             }
             // The leases were renewed meanwhile, or this member no longer leads.

@@ -1,36 +1,38 @@
-//! Renewal and remaining time of leases. The leader responds from its deadlines, checked against the applied state.
-//! Clients can query any member; one that does not lead queries the leader.
+//! Renewal and remaining time of leases, at the member that a client has asked. It sends the leader, which may be
+//! itself, one request for many leases, and checks the leader's [reports](super::lease_reports) against its own store.
 //!
 //! ```text
-//!   asked member ── applied position, id ──► leader ── applies as much ── lessor ── still leads? ──► response
-//!        └── "gone": waits until its own state says so ◄────────────────────────────────────────────┘
+//!   asked member ── ids, caller ──► leader ── still leads? ── unapplied entries ── lessor ──┐
+//!        alive, gone, or ask again ◄── own store ◄── a finding and a position for each id ◄─┘
 //! ```
 //!
-//! An apply changes the store first, then notifies watchers, and updates the lessor last. In between, the lessor still
-//! has a lease whose revocation clients have seen already, or lacks one whose grant they have seen. So each response of
-//! the lessor is checked against the store.
+//! Invariants:
+//! * A lease is not alive if any member had acknowledged its revocation before the request.
+//! * A lease is gone only once the asked member's store lacks it, so its client finds the keys deleted.
+//! * A renewal waits for an apply only if an entry concerns that lease, or the caller's permission.
 
 use super::leadership_check::Caller;
 use super::{Node, Shared};
-use crate::lessor::{Renewal, TimeToLive};
-use crate::peer::{Lane, Request, Response};
-use crate::read_index::Arrival;
-use crate::runtime::watch;
+use crate::lessor::TimeToLive;
+use quorate_store::command::Principal;
 use quorate_types::LeaseId;
-use quorate_types::proto::quorate::peer::{LeaseRequest, LeaseResponse, lease_response};
-use std::future::Future;
+use quorate_types::proto::quorate::peer::lease_report::Finding;
+use quorate_types::proto::quorate::peer::lease_response::State;
+use quorate_types::proto::quorate::peer::{LeaseCaller, LeaseReport, LeaseRequest, LeaseResponse};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// Bounds the size of a message that heartbeats may queue behind, and the time for which it occupies the leader.
+pub(super) const LEASES_PER_REQUEST: usize = 4096;
 
 /// Pause before the next attempt when no leader is known or the leader can't be reached.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time limit for the leader's response. The leader may be paused, so after this time the then current leader is
 /// queried. With more than three voters, the response takes two round trips.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An undecided call tries again after the next apply, or after this time, because it may wait for something else than
-/// an apply.
+/// If this member's apply has not decided about a lease after this time, it asks the leader again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a request about a lease has no response.
@@ -38,235 +40,194 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub enum LeaseError {
     #[error("this member does not lead and keeps no deadlines")]
     NotLeader,
+    /// Pass a read barrier, authorize the caller again, and repeat the request with [`Authorized::Finally`].
+    #[error("the caller was authorized by a state that may be out of date")]
+    AuthorizationOutdated,
     #[error("the node is stopping")]
     Stopped,
 }
 
+/// How this member has authorized a renewal. Apply never checks that, because a renewal is not in the log.
+#[derive(Clone, Debug)]
+pub enum Authorized {
+    /// By a store that had applied at least this position. The leader checks the entries after it.
+    At { applied: u64, principal: Principal },
+    /// Behind a read barrier that began after the request had arrived.
+    Finally,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaseQuery {
+    Renew,
+    TimeToLive,
+}
+
+/// What a member concludes from the leader's report and its own store.
+pub(super) enum Verdict {
+    Alive(TimeToLive),
+    Gone,
+    Undecided,
+}
+
+/// The outcomes of the first leases of a request: at least one.
+struct Decided {
+    leases: Vec<Option<TimeToLive>>,
+    /// Covers every entry that was acknowledged before the request.
+    committed: u64,
+}
+
 impl Node {
-    /// Renews a lease for its full TTL, which is returned in seconds. `None`: the lease does not exist. The caller sets
-    /// the time limit.
+    /// Renews leases for their full TTLs, which are returned in seconds. `None`: the lease does not exist. The caller
+    /// sets the time limit.
     ///
-    /// If the lease has expired, this waits until its revocation is applied, so that `None` is true when it is
-    /// returned.
-    pub async fn renew(&self, id: i64) -> Result<Option<i64>, LeaseError> {
-        self.renew_arrived(id, self.barrier().arrival()).await
+    /// Returns as soon as the first lease is decided, with the outcomes up to the next undecided one. The caller repeats
+    /// the call for the rest. An expired lease is undecided until its revocation is applied here. The leases behind it
+    /// are renewed meanwhile.
+    pub async fn renew_many(&self, ids: &[i64], authorized: Authorized) -> Result<Vec<Option<i64>>, LeaseError> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let decided = self.query_leases(LeaseQuery::Renew, ids, authorized).await?;
+        let granted = |left: Option<TimeToLive>| left.map(|left| left.granted_secs);
+        Ok(decided.leases.into_iter().map(granted).collect())
     }
 
-    /// Like [`Node::renew`], for a request that has waited behind others. On the leader, all requests with one arrival
-    /// share one round trip to the followers.
-    pub async fn renew_arrived(&self, id: i64, arrival: Arrival) -> Result<Option<i64>, LeaseError> {
-        let here = || self.shared.renew_here(id, Caller::Local(arrival));
-        self.query_lease(id, here, Request::LeaseRenew).await
+    /// [`Node::renew_many`] for one lease, without a check of permissions.
+    pub async fn renew(&self, id: i64) -> Result<Option<i64>, LeaseError> {
+        Ok(self.renew_many(&[id], Authorized::Finally).await?[0])
     }
 
     /// Returns the remaining time of a lease. `None`: the lease does not exist. The caller sets the time limit.
+    ///
+    /// This is also a read barrier, so the caller needs no second round trip to list the lease's keys.
     pub async fn time_to_live(&self, id: i64) -> Result<Option<TimeToLive>, LeaseError> {
-        let caller = Caller::Local(self.barrier().arrival());
-        let here = || self.shared.time_to_live_here(id, caller);
-        self.query_lease(id, here, Request::LeaseTimeToLive).await
+        let decided = self
+            .query_leases(LeaseQuery::TimeToLive, &[id], Authorized::Finally)
+            .await?;
+        let mut applied = self.applied();
+        applied
+            .wait_for(|applied| *applied >= decided.committed)
+            .await
+            .map_err(|_| LeaseError::Stopped)?;
+        // The lease may have been revoked meanwhile, and must not appear alive without its keys.
+        Ok(decided.leases[0].filter(|_| self.store().lease(LeaseId(id)).is_some()))
     }
 
-    /// Queries this member, and the leader if that is another member, until one of them has a response.
-    async fn query_lease<T, F>(
+    /// Queries the leader until the first lease is decided.
+    async fn query_leases(
         &self,
-        id: i64,
-        here: impl Fn() -> F,
-        request: fn(LeaseRequest) -> Request,
-    ) -> Result<Option<T>, LeaseError>
-    where
-        F: Future<Output = Result<Option<T>, LeaseError>>,
-        T: FromLeader,
-    {
+        query: LeaseQuery,
+        ids: &[i64],
+        authorized: Authorized,
+    ) -> Result<Decided, LeaseError> {
         let shared = &self.shared;
-        let mut leadership = self.leadership();
+        let mut request = shared.lease_request(ids, authorized);
         loop {
-            leadership.borrow_and_update();
-            match here().await {
-                Err(LeaseError::NotLeader) => {}
-                response => return response,
-            }
-            let was_stored = shared.is_stored(id);
-            let applied = *shared.applied.borrow();
-            let voted = shared.voted.term();
-            let query = request(LeaseRequest { id, applied, voted });
-            let reply = tokio::select! {
-                biased;
-                response = timeout(LEADER_TIMEOUT, self.call_leader(query)) => response.ok().flatten(),
-                // The new leader may be reachable.
-                changed = leadership.changed() => match changed {
-                    Ok(()) => continue,
-                    Err(_) => return Err(LeaseError::Stopped),
-                },
-            };
-            match reply {
-                Some(response) if response.state() == lease_response::State::Alive => {
-                    // The leader had applied at least as much as this member at the time of the request. So if the
-                    // lease was removed here since then, it is revoked, although the leader still had it.
-                    let was_revoked = was_stored && !shared.is_stored(id);
-                    return Ok((!was_revoked).then(|| T::from_leader(&response)));
+            let LeaseResponse { reports, committed, .. } = shared.ask_about_leases(query, &mut request).await?;
+            let mut applied = self.applied();
+            let recheck_at = Instant::now() + RECHECK_INTERVAL;
+            loop {
+                applied.borrow_and_update();
+                let leases = shared.first_decided(ids, &reports);
+                if !leases.is_empty() {
+                    return Ok(Decided { leases, committed });
                 }
-                Some(response) if response.state() == lease_response::State::Gone => {
-                    if !shared.is_stored(id) {
-                        return Ok(None);
-                    }
-                    shared.barrier.pass().await.map_err(|_| LeaseError::Stopped)?;
-                    if !shared.is_stored(id) {
-                        return Ok(None);
-                    }
-                    // The lease is still stored after the barrier, so it was granted anew: retry.
-                    continue;
+                match timeout_at(recheck_at, applied.changed()).await {
+                    Ok(changed) => changed.map_err(|_| LeaseError::Stopped)?,
+                    Err(_) => break,
                 }
-                _ => {}
+                // With steady writes there may always be a change, and the timeout would never be noticed.
+                if Instant::now() >= recheck_at {
+                    break;
+                }
             }
-            if matches!(timeout(RETRY_INTERVAL, leadership.changed()).await, Ok(Err(_))) {
-                return Err(LeaseError::Stopped);
-            }
-        }
-    }
-
-    /// `None`: no other member leads, or the leader did not respond.
-    async fn call_leader(&self, request: Request) -> Option<LeaseResponse> {
-        let leader = self.leader().filter(|leader| *leader != self.member())?;
-        match self.shared.network.call(leader, Lane::Control, request).await {
-            Ok(Ok(Response::Lease(response))) => Some(response),
-            _ => None,
-        }
-    }
-}
-
-/// Reads the result of a call from the leader's response about an existing lease.
-trait FromLeader {
-    fn from_leader(response: &LeaseResponse) -> Self;
-}
-
-/// Granted TTL in seconds.
-impl FromLeader for i64 {
-    fn from_leader(response: &LeaseResponse) -> Self {
-        response.granted_secs
-    }
-}
-
-impl FromLeader for TimeToLive {
-    fn from_leader(response: &LeaseResponse) -> Self {
-        Self {
-            granted_secs: response.granted_secs,
-            remaining_secs: response.remaining_secs,
         }
     }
 }
 
 impl Shared {
-    /// Responds to a peer's request. Waits until this member has applied as much as the peer, and gives up after
-    /// [`LEADER_TIMEOUT`].
-    pub(crate) async fn serve_lease_request<'s, T, F>(
-        &'s self,
-        member: u64,
-        query: LeaseRequest,
-        here: impl FnOnce(&'s Self, i64, Caller) -> F,
-    ) -> Result<Option<T>, LeaseError>
-    where
-        F: Future<Output = Result<Option<T>, LeaseError>>,
-    {
-        let LeaseRequest { id, applied, voted } = query;
-        let response = async {
-            let mut own = self.applied.clone();
-            own.wait_for(|own| *own >= applied)
-                .await
-                .map_err(|_| LeaseError::Stopped)?;
-            here(self, id, Caller::Peer { member, voted }).await
+    fn lease_request(&self, ids: &[i64], authorized: Authorized) -> LeaseRequest {
+        let mut request = LeaseRequest {
+            ids: ids.iter().copied().take(LEASES_PER_REQUEST).collect(),
+            applied: *self.applied.borrow(),
+            ..Default::default()
         };
-        timeout(LEADER_TIMEOUT, response)
-            .await
-            .unwrap_or(Err(LeaseError::NotLeader))
+        if let Authorized::At { applied, principal } = authorized {
+            request.applied = applied;
+            request.caller = match principal {
+                Principal::Member => None,
+                Principal::Unnamed => Some(LeaseCaller::default()),
+                Principal::User { name, auth_revision } => Some(LeaseCaller {
+                    user: name,
+                    auth_revision,
+                }),
+            };
+        }
+        request
     }
 
-    /// [`Node::renew`], where this member leads.
-    pub(crate) async fn renew_here(&self, id: i64, caller: Caller) -> Result<Option<i64>, LeaseError> {
-        let mut applied = self.applied.clone();
+    /// Repeats the request until a leader has reported.
+    async fn ask_about_leases(
+        &self,
+        query: LeaseQuery,
+        request: &mut LeaseRequest,
+    ) -> Result<LeaseResponse, LeaseError> {
+        let mut changes = self.view.leadership.subscribe();
         loop {
-            applied.borrow_and_update();
-            match self.lessor.renew(id) {
-                Renewal::Renewed { ttl_secs, term } => {
-                    self.confirm_leadership(term, caller).await?;
-                    self.wait_committed_applied().await?;
-                    if !self.is_stored(id) {
-                        return Ok(None);
-                    }
-                    self.observer.lease_renewed();
-                    return Ok(Some(ttl_secs));
+            let leadership = *changes.borrow_and_update();
+            request.voted = self.voted.term();
+            let response = async {
+                if leadership.leader == Some(self.identity.member) {
+                    self.report_leases(query, request, Caller::Local).await
+                } else {
+                    self.forward_lease_request(leadership, query, request).await
                 }
-                Renewal::NotLeader => return Err(LeaseError::NotLeader),
-                Renewal::Unknown if !self.is_stored(id) => {
-                    if self.is_missing_everywhere(id).await? {
-                        return Ok(None);
-                    }
-                }
-                Renewal::Reset { term } => {
-                    self.reset_checkpoint(term, id);
-                    wait_for_apply(&mut applied).await?;
-                }
-                Renewal::Unknown | Renewal::Expired | Renewal::CheckpointPending => {
-                    wait_for_apply(&mut applied).await?
-                }
+            };
+            let response = tokio::select! {
+                biased;
+                response = response => response,
+                // The new leader may be reachable.
+                changed = changes.changed() => match changed {
+                    Ok(()) => continue,
+                    Err(_) => return Err(LeaseError::Stopped),
+                },
+            };
+            match response.as_ref().map(LeaseResponse::state) {
+                Ok(State::AuthorizationOutdated) => return Err(LeaseError::AuthorizationOutdated),
+                Ok(State::Reported) | Err(LeaseError::Stopped) => return response,
+                _ => {}
+            }
+            if matches!(timeout(RETRY_INTERVAL, changes.changed()).await, Ok(Err(_))) {
+                return Err(LeaseError::Stopped);
             }
         }
     }
 
-    /// [`Node::time_to_live`], where this member leads.
-    pub(crate) async fn time_to_live_here(&self, id: i64, caller: Caller) -> Result<Option<TimeToLive>, LeaseError> {
-        let mut applied = self.applied.clone();
-        loop {
-            applied.borrow_and_update();
-            let term = self.lessor.term().ok_or(LeaseError::NotLeader)?;
-            let left = self.lessor.time_to_live(id).map_err(|_| LeaseError::NotLeader)?;
-            match (left, self.is_stored(id)) {
-                (_, false) => {
-                    if self.is_missing_everywhere(id).await? {
-                        return Ok(None);
-                    }
-                }
-                (Some(left), true) => {
-                    self.confirm_leadership(term, caller).await?;
-                    self.wait_committed_applied().await?;
-                    return Ok(self.is_stored(id).then_some(left));
-                }
-                (None, true) => wait_for_apply(&mut applied).await?,
-            }
+    fn first_decided(&self, ids: &[i64], reports: &[LeaseReport]) -> Vec<Option<TimeToLive>> {
+        let outcome = |(id, report): (&i64, _)| match self.verdict(*id, report) {
+            Verdict::Alive(left) => Some(Some(left)),
+            Verdict::Gone => Some(None),
+            Verdict::Undecided => None,
+        };
+        ids.iter().zip(reports).map_while(outcome).collect()
+    }
+
+    pub(super) fn verdict(&self, id: i64, report: &LeaseReport) -> Verdict {
+        // Read before the store, which is never behind it.
+        let applied = *self.applied.borrow();
+        let is_current = report.position.is_some_and(|position| applied >= position);
+        match (report.finding(), self.store.lease(LeaseId(id))) {
+            (Finding::Gone, None) => Verdict::Gone,
+            (_, None) if is_current => Verdict::Gone,
+            (Finding::Alive, _) => Verdict::Alive(TimeToLive {
+                granted_secs: report.granted_secs,
+                remaining_secs: report.remaining_secs,
+            }),
+            (Finding::RenewedIfStored, Some(stored)) if is_current => Verdict::Alive(TimeToLive {
+                granted_secs: stored.ttl_secs,
+                remaining_secs: stored.ttl_secs,
+            }),
+            (Finding::Gone | Finding::RenewedIfStored | Finding::Undecided, _) => Verdict::Undecided,
         }
-    }
-
-    /// Waits until everything that is committed now is applied here, because other members may already have
-    /// applied and acknowledged it.
-    async fn wait_committed_applied(&self) -> Result<(), LeaseError> {
-        let committed = self.cluster_committed();
-        if *self.applied.borrow() >= committed {
-            return Ok(());
-        }
-        let mut applied = self.applied.clone();
-        let mut leadership = self.view.leadership.subscribe();
-        tokio::select! {
-            biased;
-            applied = applied.wait_for(|applied| *applied >= committed) => applied.map(drop).map_err(|_| LeaseError::Stopped),
-            _ = leadership.changed() => Err(LeaseError::NotLeader),
-        }
-    }
-
-    /// Whether a lease that this member does not have is missing everywhere. Its grant may have been acknowledged by a
-    /// member that has applied more, or in a term that this member does not know yet.
-    async fn is_missing_everywhere(&self, id: i64) -> Result<bool, LeaseError> {
-        self.barrier.pass().await.map_err(|_| LeaseError::Stopped)?;
-        Ok(!self.is_stored(id))
-    }
-
-    fn is_stored(&self, id: i64) -> bool {
-        self.store.lease(LeaseId(id)).is_some()
-    }
-}
-
-/// Waits for the next apply, but not longer than [`RECHECK_INTERVAL`].
-async fn wait_for_apply(applied: &mut watch::Receiver<u64>) -> Result<(), LeaseError> {
-    match timeout(RECHECK_INTERVAL, applied.changed()).await {
-        Ok(Err(_)) => Err(LeaseError::Stopped),
-        _ => Ok(()),
     }
 }

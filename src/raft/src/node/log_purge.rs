@@ -7,7 +7,7 @@ use crate::log_store::LogStore;
 use crate::peer::Purge;
 use crate::peer::purge_holds::PurgeHolds;
 use crate::types::position;
-use openraft::error::Fatal;
+use openraft::errors::Fatal;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};

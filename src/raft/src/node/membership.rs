@@ -18,16 +18,20 @@
 //!
 //! Every member keeps links to the members in the table and to those that are leaving.
 
+use super::lag::Lag;
 use super::{Node, Shared};
+use crate::peer::{Lane, Request, Response};
 use crate::types::{Membership, position};
+use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EmptyNode};
+use quorate_store::planted;
 use quorate_types::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 /// How often the leader compares the table with raft's membership when the table has not changed: a learner may have
@@ -38,8 +42,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// entry changes raft's membership.
 const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A learner that lacks at most this many entries has caught up, because those may be in flight.
-const CAUGHT_UP_LAG_MAX: u64 = 64;
+/// A member gets its vote if it syncs the committed entries within this many election timeouts. That is more than twice
+/// the limit of a promotion, because the same disk may need one sync for them or two.
+const VOTE_LAG_ELECTIONS: u32 = 5;
+
+const INFORMED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Time limit of a step. After that, the next step is computed anew.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,13 +61,19 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Step = ChangeMembers<u64, EmptyNode>;
 
+/// The lag of each member that waits for its vote.
+type Lags = BTreeMap<u64, Lag>;
+
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut leading = shared.leading.subscribe();
     let mut table = shared.members_changed.subscribe();
+    let mut lags = Lags::new();
     loop {
         shared.network.members_changed(&shared.nodes());
         let leads = *leading.borrow_and_update();
-        if leads && shared.reconcile().await {
+        if !leads {
+            lags.clear();
+        } else if shared.reconcile(&mut lags).await {
             continue;
         }
         let pause = if leads { CHECK_INTERVAL } else { FOLLOWER_CHECK_INTERVAL };
@@ -79,14 +92,17 @@ pub(super) async fn run(shared: Arc<Shared>) {
 
 impl Shared {
     /// Makes one step towards the table; returns true if another one may follow at once.
-    async fn reconcile(&self) -> bool {
-        self.end_transfer_without_successor().await;
-        let Some((step, retain)) = self.next_step() else {
+    async fn reconcile(&self, lags: &mut Lags) -> bool {
+        let Some((step, retain)) = self.next_step(lags) else {
             self.detect_sole_voter();
             return false;
         };
         if self.store.is_removed(MemberId(self.identity.member)) && self.transfer_before_removal().await {
             return false;
+        }
+        if let Step::RemoveVoters(removed) | Step::RemoveNodes(removed) = &step {
+            let informed = join_all(removed.iter().map(|id| self.wait_until_informed(*id)));
+            let _ = timeout(self.election_timeout / 4, informed).await;
         }
         info!(%step, "changing raft's membership to match the members table");
         let change = self.raft.change_membership(step.clone(), retain);
@@ -99,18 +115,30 @@ impl Shared {
         false
     }
 
+    /// Waits until a removed member has applied its removal, unless it can't be asked. It gets no more entries after
+    /// the next step, and the client that has removed it may be waiting there for the response.
+    async fn wait_until_informed(&self, member: u64) {
+        let needed = *self.applied.borrow();
+        let probe = || {
+            self.network
+                .call(member, Lane::Control, Request::Reach(Default::default()))
+        };
+        while let Ok(Ok(Response::Reach(response))) = probe().await
+            && response.applied.is_some_and(|applied| applied < needed)
+        {
+            sleep(INFORMED_POLL_INTERVAL).await;
+        }
+    }
+
     /// Transfers leadership to a voter that stays; returns false if none takes over. Without a transfer, the others
     /// would notice only after an election timeout that they have no leader.
     async fn transfer_before_removal(&self) -> bool {
         let stays = |id: &u64| self.store.member(MemberId(*id)).is_some();
-        let candidates: Vec<u64> = self.voters().into_iter().filter(stays).collect();
-        if candidates.is_empty() {
+        if !self.voters().iter().any(stays) {
             return false;
         }
         info!("this leader is removed from the cluster; transferring leadership");
-        let transferred = timeout(LEADER_TRANSFER_TIMEOUT, self.transfer_to_one_of(&candidates)).await;
-        self.proposer.set_paused(false);
-        transferred.is_ok()
+        self.resign(LEADER_TRANSFER_TIMEOUT).await
     }
 
     /// All voters and learners of raft's membership, as this member knows it. If the newest membership is not committed
@@ -190,7 +218,7 @@ impl Node {
 
 impl Shared {
     /// The next step, and whether removed voters stay as learners.
-    fn next_step(&self) -> Option<(Step, bool)> {
+    fn next_step(&self, lags: &mut Lags) -> Option<(Step, bool)> {
         // The members table is empty until the first command of the cluster is applied.
         self.store.cluster_id()?;
         let table: BTreeMap<u64, bool> = self
@@ -208,14 +236,19 @@ impl Shared {
         if !raft.voter_ids().any(|id| id == self.identity.member) {
             return None;
         }
-        let ready = |id: u64| self.is_caught_up(id);
-        next_step(&table, &raft, ready)
+        lags.retain(|id, _| raft.non_write_voter_ids().any(|learner| learner == *id));
+        next_step(&table, &raft, |id| self.is_caught_up(id, lags))
     }
 
-    fn is_caught_up(&self, member: u64) -> bool {
-        let Some(last) = self.last_log() else { return false };
-        self.has_responded(member, self.election_timeout)
-            && self.matched(member).saturating_add(CAUGHT_UP_LAG_MAX) >= last
+    fn is_caught_up(&self, member: u64, lags: &mut Lags) -> bool {
+        let committed = self.cluster_committed();
+        let matched = self.matched(member);
+        if planted!(CaughtUpByEntries) && matched + 4 < committed {
+            return false;
+        }
+        let lag = lags.entry(member).or_insert_with(|| Lag::new(committed));
+        lag.update(matched, committed);
+        self.has_responded(member, self.election_timeout) && lag.is_within(self.election_timeout * VOTE_LAG_ELECTIONS)
     }
 
     /// Lets this member serve reads without a barrier if it has applied a membership without any other node. A node
@@ -224,11 +257,12 @@ impl Shared {
         if self.sole_voter.is_active() {
             return;
         }
-        let newest = self.raft.metrics().borrow_watched().membership_config.clone();
+        let newest = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let Some(entry) = newest.log_id().map(|id| position(id.index)) else {
             return;
         };
         let is_alone = newest.nodes().map(|(id, _)| *id).eq([self.identity.member]);
+        let is_alone = is_alone || planted!(ReadIgnoresLearner) && newest.voter_ids().eq([self.identity.member]);
         if is_alone && *self.applied.borrow() >= entry {
             self.sole_voter.activate(entry);
         }
@@ -239,7 +273,7 @@ impl Shared {
 fn next_step(
     table: &BTreeMap<u64, bool>,
     raft: &Membership,
-    is_caught_up: impl Fn(u64) -> bool,
+    mut is_caught_up: impl FnMut(u64) -> bool,
 ) -> Option<(Step, bool)> {
     let voters: BTreeSet<u64> = raft.voter_ids().collect();
     let configs = raft.get_joint_config();
@@ -274,8 +308,8 @@ fn next_step(
 
 impl Shared {
     /// Waits until this member is removed and raft's membership no longer includes it, or until [`REMOVAL_TIMEOUT`] is
-    /// over. Then calls `on_removed`. One of two voters waits without limit, because the other one would never have a
-    /// quorum again.
+    /// over. Then calls `on_removed`. It waits without limit if the remaining voters would never have a quorum again,
+    /// as when one of two voters is removed, or three of five.
     pub(super) async fn watch_removal(self: Arc<Self>) {
         let own = MemberId(self.identity.member);
         let mut table = self.members_changed.subscribe();
@@ -286,13 +320,14 @@ impl Shared {
         }
         // Peers report the removal as well, by refusing this member's requests: see `Service::admit`.
         while timeout(REMOVAL_TIMEOUT, self.wait_removed(own.0)).await.is_err() {
-            if self.is_quorum(|id| id != own.0) {
+            // This member knows all removals before its own, and those members may have exited already.
+            if self.is_quorum(|id| !self.store.is_removed(MemberId(id))) {
                 warn!(
                     "this member is removed from the cluster, but raft's membership still includes it; exiting anyway"
                 );
                 break;
             }
-            warn!("this member is removed from the cluster, but keeps running, because the other voter needs its vote");
+            warn!("this member is removed from the cluster, but keeps running, because the others need its vote");
         }
         (self.on_removed)();
     }

@@ -1,10 +1,9 @@
 //! Handles peers' requests.
 
-use super::leases::LeaseError;
+use super::leases::LeaseQuery;
 use super::resync::{Resync, ResyncTransfer};
 use super::{Node, Shared};
 use crate::divergence::{Contradiction, OwnLog};
-use crate::lessor::TimeToLive;
 use crate::peer::message::{self, Malformed};
 use crate::peer::{PROTOCOL, Reason, Request, Response};
 use crate::snapshot::received_snapshot;
@@ -12,8 +11,7 @@ use crate::types::{Entry, LogId, TypeConfig, Vote, position};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use openraft::vote::leader_id_std::LeaderId;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use quorate_store::planted;
 use quorate_store::{Incoming, Received};
 use quorate_types::proto::quorate::peer::{self as pb, forward_response::ForwardStatus, in_sync_response};
 use quorate_types::{ClusterId, MemberId};
@@ -99,8 +97,7 @@ impl Service {
             // vote may be needed to commit its own removal.
             let is_leaving =
                 known().is_none_or(|known| known == hello.incarnation) && self.shared.is_in_membership(hello.from);
-            #[cfg(feature = "planted")]
-            let is_leaving = is_leaving && !planted_bugs::is(Bug::RemovedCutOff);
+            let is_leaving = is_leaving && !planted!(RemovedCutOff);
             if is_leaving {
                 return Ok(());
             }
@@ -123,8 +120,7 @@ impl Service {
         if is_request && is_known && status.incarnation.is_none() {
             self.shared.seen.note(hello.from, hello.incarnation);
         }
-        #[cfg(feature = "planted")]
-        let known = if planted_bugs::is(Bug::WipedCounted) {
+        let known = if planted!(WipedCounted) {
             hello.incarnation
         } else {
             known
@@ -191,13 +187,14 @@ impl Service {
                 Response::Append(message::put_append_response(&response))
             }
             Request::Vote(request) => {
-                let request = message::get_vote_request(request).map_err(|error| malformed(&error))?;
+                let own = self.shared.log.vote().ok().flatten();
+                let request = message::get_vote_request(request, own).map_err(|error| malformed(&error))?;
                 check_candidate(from, &request.vote)?;
                 let response = raft.vote(request).await.map_err(ended)?;
                 Response::Vote(message::put_vote_response(&response))
             }
             Request::PreVote(request) => {
-                let request = message::get_vote_request(request).map_err(|error| malformed(&error))?;
+                let request = message::get_vote_request(request, None).map_err(|error| malformed(&error))?;
                 check_candidate(from, &request.vote)?;
                 let response = self.shared.pre_vote(from.from, request).await;
                 let response = response.map_err(|_| refusal(Reason::NotReady, "consensus has ended here"))?;
@@ -220,6 +217,7 @@ impl Service {
                 if batch.origin().member != from.from || batch.origin().boot != from.boot {
                     return Err(refusal(Reason::Malformed, "a batch of another origin"));
                 }
+                self.shared.wait_until_followed().await;
                 let status = if self.shared.leads() {
                     let proposer = self.shared.proposer.clone();
                     proposer
@@ -230,7 +228,7 @@ impl Service {
                 };
                 Response::Forward(pb::ForwardResponse { status: status as i32 })
             }
-            Request::Reach(_) => Response::Reach(self.shared.reach(from.from)),
+            Request::Reach(probe) => Response::Reach(self.shared.reach(from.from, &probe)),
             Request::Hash(query) => Response::Hash(self.shared.hash(query).await),
             Request::Inspect(query) => Response::Inspect(self.shared.inspect(query).await.into()),
             Request::Leave(_) => Response::Leave(self.shared.handle_stop_request(from.from)),
@@ -248,26 +246,16 @@ impl Service {
                 let voted = self.shared.voted.term();
                 Response::ReadIndex(pb::ReadIndexResponse { index, voted })
             }
-            Request::LeaseRenew(query) => {
-                let renewed = self
-                    .shared
-                    .serve_lease_request(from.from, query, Shared::renew_here)
-                    .await;
-                let full = |secs: i64| TimeToLive {
-                    granted_secs: secs,
-                    remaining_secs: secs,
-                };
-                Response::Lease(lease_response(renewed.map(|renewed| renewed.map(full))))
+            Request::LeaseRenew(request) => {
+                let query = LeaseQuery::Renew;
+                Response::Lease(self.shared.serve_lease_request(from.from, query, request).await)
             }
-            Request::LeaseTimeToLive(query) => {
-                let left = self
-                    .shared
-                    .serve_lease_request(from.from, query, Shared::time_to_live_here)
-                    .await;
-                Response::Lease(lease_response(left))
+            Request::LeaseTimeToLive(request) => {
+                let query = LeaseQuery::TimeToLive;
+                Response::Lease(self.shared.serve_lease_request(from.from, query, request).await)
             }
             Request::InSync(query) => {
-                let state = match self.shared.is_in_sync_here(query.id) {
+                let state = match self.shared.is_in_sync_here(query.id).await {
                     None => in_sync_response::State::NotLeader,
                     Some(true) => in_sync_response::State::Yes,
                     Some(false) => in_sync_response::State::No,
@@ -297,9 +285,6 @@ impl Service {
     fn check_append(&self, from: &pb::Hello, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
         check_candidate(from, &request.vote)?;
         self.check_levels(request)?;
-        if !request.entries.is_empty() && self.shared.is_installing() {
-            return Err(refusal(Reason::NotReady, "this member is installing a snapshot"));
-        }
         // The sender was deposed and does not know it yet. Its uncommitted entries may differ from those here, and
         // openraft's response tells it of the newer vote.
         if request.vote.leader_id.term < self.shared.voted.term() {
@@ -347,21 +332,6 @@ impl Service {
             vote,
             last,
         })
-    }
-}
-
-/// The response about a lease: its remaining time, or that it does not exist, or that this member can't tell.
-fn lease_response(left: Result<Option<TimeToLive>, LeaseError>) -> pb::LeaseResponse {
-    use pb::lease_response::State;
-    let (state, left) = match left {
-        Ok(Some(left)) => (State::Alive, Some(left)),
-        Ok(None) => (State::Gone, None),
-        Err(_) => (State::NotLeader, None),
-    };
-    pb::LeaseResponse {
-        state: state as i32,
-        granted_secs: left.map_or(0, |left| left.granted_secs),
-        remaining_secs: left.map_or(0, |left| left.remaining_secs),
     }
 }
 
@@ -471,8 +441,8 @@ impl IncomingSnapshot {
             }
             return Err(self.shared.report_divergence(contradiction));
         }
-        match self.shared.install_snapshot(self.vote, snapshot).await {
-            Ok(vote) => Ok(message::put_vote(&vote)),
+        match self.shared.raft.install_full_snapshot(self.vote, snapshot).await {
+            Ok(response) => Ok(message::put_vote(&response.vote)),
             Err(_) => Err(refusal(Reason::NotReady, "consensus has ended here")),
         }
     }

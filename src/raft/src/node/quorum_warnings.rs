@@ -117,11 +117,11 @@ impl Shared {
         if reachable <= voters.len() / 2 {
             return Some(Problem::Disconnected);
         }
-        let can_sync = |id: &&u64| **id == own || (connected.contains(id) && !self.has_hanging_disk(**id));
+        let can_sync = |id: &&u64| (**id == own || connected.contains(id)) && !self.has_hanging_disk(**id);
         if voters.iter().filter(can_sync).count() <= voters.len() / 2 {
             return Some(Problem::Hanging);
         }
-        // A former leader can't step down while its own disk hangs. `disk_stall` has logged that cause.
+        // A former leader can't step down while its own disk hangs. `leader_review` has logged that cause.
         if self.is_lease_expired(lease) && self.log.stuck_for() < self.hang_time() {
             return Some(Problem::Late);
         }
@@ -176,9 +176,9 @@ impl Shared {
                 .find(|member| member.id == *id)
                 .map(|member| &member.name[..]);
             let state = match (last_response(id), self.timings.latency_of(*id)) {
+                _ if self.has_hanging_disk(*id) => "its disk hangs".to_owned(),
                 _ if *id == own => "this member".to_owned(),
                 _ if !connected.contains(id) => "no connection".to_owned(),
-                _ if self.has_hanging_disk(*id) => "its disk hangs".to_owned(),
                 (None, _) => "connected".to_owned(),
                 (Some(at), _) if at.elapsed() > self.election_timeout => {
                     format!("silent for {} ms", at.elapsed().as_millis())

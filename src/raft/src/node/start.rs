@@ -2,8 +2,8 @@
 
 use super::leader_tracking::{self, wait_for_exit};
 use super::{
-    LeaderView, Node, NodeIdentity, Options, Shared, disk_stall, election_timer, leader_exit, lease_checkpoints,
-    lease_expiry, log_purge, membership, quorum_warnings, v2_ticks, voter_probes,
+    LeaderView, Node, NodeIdentity, Options, Shared, abdication, election_timer, leader_exit, leader_review,
+    lease_checkpoints, lease_expiry, link_survey, log_purge, membership, quorum_warnings, v2_ticks,
 };
 use crate::divergence::OwnLog;
 use crate::feature_levels::Levels;
@@ -25,6 +25,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use quorate_store::command::LEVEL_MAX;
+use quorate_store::planted;
 use quorate_store::{Applier, Store};
 use quorate_wal::Wal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,13 @@ use tokio::sync::RwLock;
 /// second worker, most of these steps wake the other thread, which costs more CPU than the steps. Work that may take
 /// long leaves the worker's tasks to another thread meanwhile, see [`runtime::blocking`].
 const THREADS: usize = 1;
+
+/// The default of [`Options::apply_window`].
+pub const APPLY_WINDOW: u64 = 4096;
+
+/// Places in openraft's queue to the state machine, which take memory only while they are used. A follower needs at most
+/// its window. A leader has none, so the rest must last until it has handed over.
+const APPLY_QUEUE: u64 = 16 * APPLY_WINDOW;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -125,6 +133,7 @@ impl Options {
             clocks: Arc::default(),
             queued_bytes: proposer::QUEUED_BYTES,
             unsynced_bytes: proposer::QUEUED_BYTES,
+            apply_window: APPLY_WINDOW,
             level: LEVEL_MAX,
             read_bytes: log_store::READ_BYTES,
         }
@@ -184,6 +193,7 @@ impl Node {
         let priorities = Arc::new(Priorities::new(member, options.priority));
         let found = log.vote().map_err(StartError::raft)?;
         let barrier = Arc::new(Barrier::new(log.sole_voter(), options.clocks.proposal_ttl()));
+        let (membership_tx, applied_membership) = watch::channel(Default::default());
         let listeners = Listeners {
             proposer: proposer.clone(),
             lessor: lessor.clone(),
@@ -191,15 +201,18 @@ impl Node {
             sole_voter: log.sole_voter(),
             observer: options.observer.clone(),
             applied: applied_tx,
+            membership: membership_tx,
             members_changed: members_changed.clone(),
         };
-        let mut machine = StateMachine::new(applier, store.clone(), listeners);
-        machine.replay(log.clone()).await.map_err(StartError::raft)?;
+        let mut machine = StateMachine::new(applier, store.clone(), log.clone(), listeners);
+        machine.replay().await.map_err(StartError::raft)?;
         let network = options.network.clone();
         let holds = PurgeHolds::default();
+        let transfers = machine.transfers();
         let peers = Peers {
             network: network.clone(),
             holds: holds.clone(),
+            transfers: transfers.clone(),
             priorities: priorities.clone(),
             timings: log.timings(),
             log: log.clone(),
@@ -225,6 +238,8 @@ impl Node {
             voted: log.voted(),
             sole_voter: log.sole_voter(),
             lessor,
+            lease_backlog: Mutex::default(),
+            single_lease_term: Default::default(),
             observer: options.observer,
             network: network.clone(),
             clocks: options.clocks,
@@ -235,16 +250,22 @@ impl Node {
             seen: options.seen,
             exits: options.exits,
             ended_lease_term: Default::default(),
+            exited_term: Default::default(),
             priorities,
             hashing: Arc::default(),
             inspector: Default::default(),
             holds: holds.clone(),
+            transfers,
+            has_abdicated: watch::Sender::new(false),
             resync_request: Default::default(),
             stop_requests: Default::default(),
             quarantined: AtomicBool::new(false),
             last_contact: Mutex::default(),
             applied: applied.clone(),
+            applied_membership,
             election_timeout,
+            apply_window: options.apply_window,
+            withheld_commit: Default::default(),
             view: LeaderView::default(),
             leading: watch::Sender::new(false),
             members_changed,
@@ -252,8 +273,9 @@ impl Node {
             stopping: AtomicBool::new(false),
             request_gate: RwLock::default(),
             committed_at_start,
-            installing: Default::default(),
-            probed: Default::default(),
+            observations: Default::default(),
+            survey: Default::default(),
+            transferring: Default::default(),
             last_transfer: Default::default(),
             on_removed: options.on_removed,
             on_diverged: options.on_diverged,
@@ -276,6 +298,11 @@ impl Node {
                 applied,
             )),
         ];
+        // openraft gives the last leader a whole lease after a restart, for reads that rely on it. Ours don't, and a
+        // cluster that restarts would wait for that lease.
+        if let Some(leader) = found.filter(|vote| vote.committed && vote.leader_id.voted_for != member) {
+            shared.disable_lease(leader).await.map_err(StartError::raft)?;
+        }
         let is_new = !shared.raft.is_initialized().await.map_err(StartError::raft)?;
         tasks.push(runtime::spawn(election_timer::run(shared.clone(), is_new)));
         // The campaign task must run already, because a single voter waits here until it leads.
@@ -288,9 +315,10 @@ impl Node {
         )));
         tasks.push(runtime::spawn(membership::run(shared.clone())));
         tasks.push(runtime::spawn(shared.clone().watch_removal()));
-        tasks.push(runtime::spawn(disk_stall::run(shared.clone(), options.heartbeat)));
+        tasks.push(runtime::spawn(leader_review::run(shared.clone(), options.heartbeat)));
         tasks.push(runtime::spawn(leader_exit::run(shared.clone())));
-        tasks.push(runtime::spawn(voter_probes::run(shared.clone())));
+        tasks.push(runtime::spawn(abdication::run(shared.clone())));
+        tasks.push(runtime::spawn(link_survey::run(shared.clone())));
         tasks.push(runtime::spawn(quorum_warnings::run(
             shared.clone(),
             lease(options.election_timeout),
@@ -353,14 +381,19 @@ pub(super) fn lease(election_timeout: Duration) -> Duration {
 fn raft_config(options: &Options) -> Result<Config, StartError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let lease = millis(lease(options.election_timeout));
-    // openraft's own campaigns are off, so this is only its time limit for the response to a vote, which `runtime`
-    // makes longer, and for the sync of the log before a leadership transfer.
+    // `election_timer` starts the campaigns, so this is only openraft's time limit for the sync of the log before a
+    // leadership transfer.
     let least = millis(options.election_timeout * 3 / 8).max(millis(options.heartbeat) + 1);
-    let config = Config {
+    let lease = lease.max(least + 1);
+    let mut config = Config {
         cluster_name: "quorate".to_owned(),
         heartbeat_interval: millis(options.heartbeat),
         election_timeout_min: least,
-        election_timeout_max: lease.max(least + 1),
+        election_timeout_max: lease,
+        // A leader without a quorum falls silent for this long, because its heartbeats would keep the members that it
+        // still reaches from voting. It is the shortest time that openraft allows.
+        quorum_loss_probe_interval: Some(lease.saturating_mul(2)),
+        state_machine_channel_size: Some(APPLY_QUEUE),
         // Send entries to the followers while they are being written to the local log.
         broadcast_submitted_on_append: Some(true),
         // The backend commits on its own schedule. Building a snapshot only names the last commit, and `log_purge`
@@ -374,6 +407,12 @@ fn raft_config(options: &Options) -> Result<Config, StartError> {
         allow_log_reversion: Some(false),
         ..Config::default()
     };
+    if planted!(HeartbeatsWithoutQuorum) {
+        config.quorum_loss_probe_interval = None;
+    }
+    if planted!(LogWaitsForApply) {
+        config.state_machine_channel_size = Some(options.apply_window);
+    }
     config
         .validate()
         .map_err(|error| StartError::Settings(error.to_string()))

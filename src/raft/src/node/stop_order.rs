@@ -44,8 +44,8 @@ struct VoterStates {
     voters: BTreeSet<u64>,
     /// Voters that the leader reaches, itself included.
     connected: BTreeSet<u64>,
-    /// Voters whose disks hang. They respond, but commit nothing.
-    hanging: BTreeSet<u64>,
+    /// Voters whose disks hang, or that are still catching up. They respond, but commit nothing.
+    lagging: BTreeSet<u64>,
     /// Voters that have requested to stop, granted or not, and those that have left.
     stopping: BTreeSet<u64>,
     granted: BTreeSet<u64>,
@@ -59,7 +59,7 @@ impl VoterStates {
         let here: BTreeSet<u64> = self.voters.intersection(&self.connected).copied().collect();
         let stays = here
             .iter()
-            .filter(|id| **id != member && !self.granted.contains(id) && !self.hanging.contains(id))
+            .filter(|id| **id != member && !self.granted.contains(id) && !self.lagging.contains(id))
             .count();
         // If all are stopping, none has to wait for the others. One that has failed is not stopping: it may come back,
         // and then needs the others.
@@ -78,9 +78,9 @@ impl Node {
             if shared.decide_leave(own) == State::Wait {
                 return false;
             }
-            let staying: Vec<u64> = shared.staying().into_iter().collect();
+            let staying = shared.staying();
             if !staying.is_empty() {
-                shared.transfer_before_stop(&staying).await;
+                shared.resign(TRANSFER_TIMEOUT).await;
             }
             // A member that leads now is queried next time.
             return staying.is_empty() && shared.is_last_voter();
@@ -146,7 +146,7 @@ impl Shared {
         let granted = stop_requests.iter().filter(|(_, leave)| leave.is_granted);
         let voters = self.voters();
         VoterStates {
-            hanging: voters.iter().copied().filter(|id| self.has_hanging_disk(*id)).collect(),
+            lagging: voters.iter().copied().filter(|id| self.has_lagging_log(*id)).collect(),
             voters,
             connected: self.connected(),
             stopping: stop_requests.keys().copied().collect(),
@@ -173,7 +173,7 @@ impl Shared {
     }
 
     /// The members that this one reaches, itself included.
-    fn connected(&self) -> BTreeSet<u64> {
+    pub(super) fn connected(&self) -> BTreeSet<u64> {
         let mut connected = self.network.connected(Duration::ZERO);
         connected.insert(self.identity.member);
         connected
@@ -184,12 +184,6 @@ impl Shared {
         self.voters()
             .intersection(&self.connected())
             .eq([&self.identity.member])
-    }
-
-    /// Transfers leadership to one of these voters, if one takes over in time.
-    async fn transfer_before_stop(&self, staying: &[u64]) {
-        let _ = tokio::time::timeout(TRANSFER_TIMEOUT, self.transfer_to_one_of(staying)).await;
-        self.proposer.set_paused(false);
     }
 }
 
@@ -202,7 +196,7 @@ mod tests {
         VoterStates {
             voters: (1..=voters).collect(),
             connected: set(connected),
-            hanging: BTreeSet::new(),
+            lagging: BTreeSet::new(),
             stopping: set(stopping),
             granted: set(granted),
         }
@@ -224,7 +218,7 @@ mod tests {
     #[test]
     fn a_voter_whose_disk_hangs_does_not_count() {
         let states = VoterStates {
-            hanging: [1].into(),
+            lagging: [1].into(),
             ..voter_states(3, &[1, 2, 3], &[], &[])
         };
         assert!(!states.may_leave(3));

@@ -1,92 +1,298 @@
-//! The leader asks the other voters twice per election timeout whether they reach it, and whether they could lead.
-//! [`unreachable_leader`] and [`preferred_leader`] act on the responses.
+//! What the leader knows about the voters: their responses to its probes, and their lag. The
+//! [policy](crate::leader_policy) decides by it.
 
 use super::Shared;
-use super::preferred_leader::PreferredLeader;
-use super::unreachable_leader::{self, CutOff};
-use crate::peer::{Lane, Request, Response};
-use futures_util::future::join_all;
-use quorate_types::proto::quorate::peer::{Reach, ReachResponse};
+use super::lag::Lag;
+use super::large_probe::{self, LargeProbe};
+use crate::leader_policy::{Facts, Link, LinkState, LogSpeed, Stalls, Trouble, Voter};
+use crate::peer::{Lane, Reply, Request, Response};
+use quorate_types::MemberId;
+use quorate_types::proto::quorate::peer::{Reach, ReachResponse, SurveyedLink};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::time::Instant;
 
 /// A member whose pending changes take more than this share of their memory can't keep up with the writes.
 const BEHIND_PERCENT: usize = 50;
 
-pub(super) async fn run(shared: Arc<Shared>) {
-    let period = shared.election_timeout / 2;
-    let mut ticks = interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut cut_off = CutOff::default();
-    let mut preferred = PreferredLeader::default();
-    loop {
-        ticks.tick().await;
-        let voters = shared.voters();
-        if !shared.leads() || voters.len() < 2 {
-            cut_off = CutOff::default();
-            preferred.reset();
-            shared.probed.lock().clear();
-            continue;
+/// A disk hangs when it has completed no sync for this many election timeouts. A leader waits out a shorter hang, because
+/// it needs its disk to follow another leader, and its own clients would wait for that.
+const HANG_ELECTIONS: u32 = 4;
+
+/// No handover relies on a voter whose sync takes this many election timeouts. When all disks hang at once, the leader
+/// thus knows that before it would hand over.
+const VOTE_ELECTIONS: u32 = 2;
+
+/// Empty unless this member leads.
+pub(super) type Observations = BTreeMap<u64, Observation>;
+
+pub(super) struct Observation {
+    synced: Lag,
+    applied: Lag,
+    /// Its last synced entry, and since when it has lacked the next one or a large probe, although its disk is idle.
+    stuck: Option<(u64, Instant)>,
+    large_probe: Option<LargeProbe>,
+    large_probed_at: Option<Instant>,
+    probed_at: Option<Instant>,
+    reply: Option<Reply>,
+    /// The last one, unless the voter has stopped responding.
+    response: Option<ReachResponse>,
+}
+
+impl Observation {
+    fn new(committed: u64) -> Self {
+        Self {
+            synced: Lag::new(committed),
+            applied: Lag::new(committed),
+            stuck: None,
+            large_probe: None,
+            large_probed_at: None,
+            probed_at: None,
+            reply: None,
+            response: None,
         }
-        let responses = shared.probe_voters(&voters, period).await;
-        *shared.probed.lock() = responses.clone();
-        if !shared.leads() {
-            continue;
+    }
+
+    fn record(&mut self, response: ReachResponse, committed: u64) {
+        self.applied.update(response.applied.unwrap_or(committed), committed);
+        self.response = Some(response);
+    }
+
+    /// Takes the response to the probe in flight if it has come, and gives it up after `limit`.
+    fn collect(&mut self, limit: Duration, committed: u64) {
+        let Some(reply) = &mut self.reply else { return };
+        match reply.try_recv() {
+            Ok(Ok(Response::Reach(response))) => self.record(response, committed),
+            Err(TryRecvError::Empty) if self.probed_at.is_some_and(|at| at.elapsed() < limit) => return,
+            _ => self.response = None,
         }
-        if unreachable_leader::check(&shared, &mut cut_off, &responses).await {
-            preferred.reset();
-            continue;
-        }
-        preferred.check(&shared, &responses).await;
+        self.reply = None;
+    }
+
+    fn has_stalled_forwarding(&self) -> bool {
+        self.response
+            .as_ref()
+            .is_some_and(|response| response.forwarding_stalls)
+    }
+
+    fn sync_time(&self) -> Duration {
+        Duration::from_millis(self.response.as_ref().map_or(0, |response| response.sync_millis))
     }
 }
 
 impl Shared {
-    /// Those that don't respond in time are left out.
-    async fn probe_voters(&self, voters: &BTreeSet<u64>, limit: Duration) -> BTreeMap<u64, ReachResponse> {
-        let others = voters.iter().copied().filter(|id| *id != self.identity.member);
-        let probes = others.map(|id| {
-            let response = self.network.call(id, Lane::Control, Request::Reach(Reach {}));
-            async move {
-                match timeout(limit, response).await {
-                    Ok(Ok(Ok(Response::Reach(response)))) => Some((id, response)),
-                    _ => None,
-                }
+    /// Updates the observations, and sends the probes that are due. Waits for no voter.
+    pub(super) fn observe_voters(&self, survey: bool) {
+        let own = self.identity.member;
+        let voters = self.voters();
+        let committed = self.cluster_committed();
+        let last = self.last_log().unwrap_or(0);
+        let probe = Reach {
+            survey,
+            ..Default::default()
+        };
+        let period = self.election_timeout / if survey { 4 } else { 2 };
+        let mut observations = self.observations.lock();
+        observations.retain(|id, _| voters.contains(id));
+        let does_forwarding_stall = observations.values().any(Observation::has_stalled_forwarding);
+        for id in voters {
+            let observed = observations.entry(id).or_insert_with(|| Observation::new(committed));
+            let matched = self.matched(id);
+            observed.synced.update(matched, committed);
+            observed.collect(self.election_timeout, committed);
+            let is_idle = observed.response.is_some() && observed.sync_time() < self.election_timeout;
+            if is_idle && id != own {
+                self.probe_large_packets(id, observed, does_forwarding_stall);
+            } else {
+                observed.large_probe = None;
             }
-        });
-        join_all(probes).await.into_iter().flatten().collect()
+            // Each new connection passes small entries until the probe blocks it again, so those are no progress.
+            let loses_probes = observed.large_probe.as_ref().is_some_and(|probe| probe.was_lost);
+            let unchanged = observed.stuck.filter(|(at, _)| *at == matched || loses_probes);
+            let lacks_message = matched < last || observed.large_probe.is_some();
+            // A snapshot may take any time.
+            let waits = is_idle && lacks_message && !self.transfers.has_target(id);
+            observed.stuck = waits.then(|| unchanged.unwrap_or((matched, Instant::now())));
+            if id == own {
+                observed.record(self.reach(own, &probe), committed);
+            } else if observed.reply.is_none() && observed.probed_at.is_none_or(|at| at.elapsed() >= period) {
+                observed.probed_at = Some(Instant::now());
+                observed.reply = Some(self.network.call(id, Lane::Control, Request::Reach(probe.clone())));
+            }
+        }
     }
 
-    /// Responds to the probe of a leader.
-    pub(crate) fn reach(&self, caller: u64) -> ReachResponse {
-        let mut connected = self.network.connected(Duration::ZERO);
-        connected.insert(self.identity.member);
-        let voters = self.voters();
+    /// Follows the large probe in flight, or sends one if there is a reason and the last one is long enough ago.
+    fn probe_large_packets(&self, voter: u64, observed: &mut Observation, has_reason: bool) {
+        let pause = self.election_timeout * large_probe::PAUSE_ELECTIONS;
+        if let Some(probe) = observed.large_probe.take() {
+            // A handover is due after one TTL, and needs some time itself.
+            observed.large_probe = probe.advance(&*self.network, voter, 2 * self.clocks.proposal_ttl());
+        } else if has_reason && observed.large_probed_at.is_none_or(|at| at.elapsed() > pause) {
+            observed.large_probed_at = Some(Instant::now());
+            observed.large_probe = Some(LargeProbe::start(&*self.network, voter));
+        }
+    }
+
+    /// Responds to a probe.
+    pub(crate) fn reach(&self, caller: u64, probe: &Reach) -> ReachResponse {
+        let mut links = Vec::new();
+        if probe.survey {
+            self.survey.request();
+            links.extend(self.survey.links().into_iter().map(put_link));
+        }
+        let connected = self.connected();
         let is_full = !self.proposer.log_grows() || self.store.is_full();
         let is_behind = self.store.pending_percent() > BEHIND_PERCENT;
         ReachResponse {
             caller: connected.contains(&caller),
-            quorum: voters.intersection(&connected).count() > voters.len() / 2,
-            unfit: self.quarantined.load(Ordering::Acquire) || is_full || is_behind,
+            quorum: self.is_quorum(|id| connected.contains(&id)),
+            unfit: self.quarantined.load(Ordering::Acquire) || *self.has_abdicated.borrow() || is_full || is_behind,
             applied: Some(*self.applied.borrow()),
             sync_millis: u64::try_from(self.log.sync_time().as_millis()).unwrap_or(u64::MAX),
+            links,
+            forwarding_stalls: self.proposer.forwarding_stalls.load(Ordering::Relaxed),
+            padding: probe.padding.clone(),
         }
     }
 
-    /// Whether a voter would make a good leader, by the last probe. One that was not probed gets the benefit of the doubt.
-    pub(super) fn is_fit(&self, voter: u64) -> bool {
+    pub(super) fn facts(&self, trouble: Option<Trouble>) -> Facts {
+        Facts {
+            leader: self.identity.member,
+            trouble,
+            stalls_follow_leader: false,
+            voters: self.voters().into_iter().map(|id| (id, self.voter(id))).collect(),
+        }
+    }
+
+    /// A voter that was not probed yet gets the benefit of the doubt.
+    fn voter(&self, id: u64) -> Voter {
+        let own = self.identity.member;
+        let is_leaving = self.is_stopping(id) || self.store.is_removed(MemberId(id));
+        let responds = id == own || self.responds(id);
+        let observations = self.observations.lock();
+        let observed = observations.get(&id);
+        let response = observed.and_then(|observed| observed.response.as_ref());
+        let links = response
+            .map(|response| links_of(response, own, self.voters()))
+            .unwrap_or_default();
+        Voter {
+            priority: self.priorities.rank_of(id).priority,
+            responds,
+            is_leaving,
+            log: observed.map_or(LogSpeed::Prompt, |observed| self.log_speed(observed)),
+            applies: observed.is_none_or(|observed| !observed.applied.exceeds(self.election_timeout * 3 / 4)),
+            is_unfit: response.is_some_and(|response| response.unfit || !response.quorum),
+            matched: self.matched(id),
+            links,
+        }
+    }
+
+    fn log_speed(&self, observed: &Observation) -> LogSpeed {
         // A new leader syncs twice before it commits, and all writes wait for that.
-        let sync_max = (self.election_timeout / 10).max(2 * self.timings.recent_sync());
-        let probed = self.probed.lock().get(&voter).copied();
-        probed.is_none_or(|probed| !probed.unfit && Duration::from_millis(probed.sync_millis) <= sync_max)
+        let prompt_max = (self.election_timeout / 10).max(2 * self.timings.recent_sync());
+        let sync_time = observed.sync_time();
+        if sync_time > self.election_timeout * VOTE_ELECTIONS {
+            LogSpeed::Hanging
+        } else if sync_time > prompt_max || observed.synced.exceeds(self.election_timeout / 2 + prompt_max) {
+            LogSpeed::Slow
+        } else {
+            LogSpeed::Prompt
+        }
+    }
+
+    pub(super) fn hang_time(&self) -> Duration {
+        self.election_timeout * HANG_ELECTIONS
     }
 
     /// Whether a voter's disk hangs, by the last probe.
     pub(super) fn has_hanging_disk(&self, voter: u64) -> bool {
-        let probed = self.probed.lock().get(&voter).copied();
-        probed.is_some_and(|probed| Duration::from_millis(probed.sync_millis) > self.hang_time())
+        self.is_observed(voter, |observed| observed.sync_time() > self.hang_time())
+    }
+
+    /// Whether writes would wait for long if the quorum needed this voter: its disk hangs, or it is still catching up.
+    pub(super) fn has_lagging_log(&self, voter: u64) -> bool {
+        self.has_hanging_disk(voter) || self.is_observed(voter, |observed| !observed.synced.is_within(self.hang_time()))
+    }
+
+    /// Whether the quorum needs a voter that has waited for its next entry, or for a large probe, for longer than any
+    /// caller does. A large entry on a slow link may take that long.
+    pub(super) fn do_entries_fail_to_arrive(&self) -> bool {
+        let is_long = |(_, since): (u64, Instant)| since.elapsed() > self.clocks.proposal_ttl();
+        let is_stuck = |id: u64| self.is_observed(id, |observed| observed.stuck.is_some_and(is_long));
+        let acknowledges = |id: u64| !is_stuck(id) && self.responds(id) && !self.has_hanging_disk(id);
+        self.voters().into_iter().any(is_stuck) && !self.is_quorum(|id| id == self.identity.member || acknowledges(id))
+    }
+
+    /// How long a voter needs to sync what it has been sent, or to win an election.
+    pub(super) fn takeover_time(&self, voter: u64) -> Duration {
+        let sync_time = self.observations.lock().get(&voter).map(Observation::sync_time);
+        self.timings.takeover_time(voter) + 2 * sync_time.unwrap_or_default().min(self.election_timeout)
+    }
+
+    pub(super) fn own_apply_lags(&self, limit: Duration) -> bool {
+        self.is_observed(self.identity.member, |observed| observed.applied.exceeds(limit))
+    }
+
+    fn is_observed(&self, voter: u64, holds: impl FnOnce(&Observation) -> bool) -> bool {
+        self.observations.lock().get(&voter).is_some_and(holds)
+    }
+}
+
+/// The links of a voter, by its response to `leader`.
+fn links_of(response: &ReachResponse, leader: u64, voters: BTreeSet<u64>) -> BTreeMap<u64, Link> {
+    let mut links: BTreeMap<u64, Link> = response.links.iter().map(get_link).collect();
+    if response.caller {
+        return links;
+    }
+    let down = Link {
+        state: LinkState::Down,
+        stalls: Stalls::default(),
+    };
+    // A member before release 0.5.0 surveys nothing. If it can dial no peer, each leader would take that for its own fault.
+    if links.is_empty() && !response.quorum {
+        links.extend(voters.into_iter().map(|id| (id, down)));
+    }
+    links.insert(leader, down);
+    links
+}
+
+fn put_link((to, link): (u64, Link)) -> SurveyedLink {
+    SurveyedLink {
+        to,
+        state: link.state as i32,
+        stalled_permille: link.stalls.permille,
+        stalled_periods: link.stalls.periods,
+    }
+}
+
+fn get_link(surveyed: &SurveyedLink) -> (u64, Link) {
+    let stalls = Stalls {
+        permille: surveyed.stalled_permille,
+        periods: surveyed.stalled_periods,
+    };
+    let state = surveyed.state();
+    (surveyed.to, Link { state, stalls })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_voter_that_can_dial_no_quorum_has_no_links() {
+        let down = |caller, quorum| {
+            let response = ReachResponse {
+                caller,
+                quorum,
+                ..Default::default()
+            };
+            Vec::from_iter(links_of(&response, 1, [1, 2].into()).into_keys())
+        };
+        assert!(down(true, true).is_empty());
+        assert_eq!(down(false, true), [1]);
+        assert_eq!(down(false, false), [1, 2]);
     }
 }

@@ -5,7 +5,9 @@ use crate::batch;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use openraft::vote::leader_id_std::LeaderId;
 use quorate_types::proto::quorate::peer as pb;
 
@@ -148,47 +150,80 @@ pub fn get_append(append: pb::Append) -> Result<AppendEntriesRequest<TypeConfig>
     })
 }
 
-pub fn put_append_response(response: &AppendEntriesResponse<TypeConfig>) -> pb::AppendResponse {
-    use pb::append_response::Result as Wire;
-    let result = match response {
-        AppendEntriesResponse::Success => Wire::Stored(true),
-        AppendEntriesResponse::PartialSuccess(upto) => match upto {
-            Some(upto) => Wire::Partly(put_log_id(upto)),
-            None => Wire::Stored(false),
-        },
-        AppendEntriesResponse::Conflict => Wire::Conflict(true),
-        AppendEntriesResponse::HigherVote(vote) => Wire::HigherVote(put_vote(vote)),
-    };
-    pb::AppendResponse { result: Some(result) }
+/// The part of the log that an append covers.
+#[derive(Clone, Copy)]
+pub struct AppendRange {
+    pub prev: Option<LogId>,
+    pub last: Option<LogId>,
 }
 
-pub fn get_append_response(response: pb::AppendResponse) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
+impl AppendRange {
+    pub fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        Self {
+            prev: request.prev_log_id,
+            last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
+        }
+    }
+}
+
+/// openraft stores all entries of an append or none, so a success needs no position.
+pub fn put_append_response(response: &AppendResult<TypeConfig>) -> pb::AppendResponse {
+    use pb::append_response::Result as Wire;
+    let (result, hint) = match response {
+        Ok(_) => (Wire::Stored(true), None),
+        Err(AppendError::Conflict { hint, .. }) => (Wire::Conflict(true), hint.as_ref()),
+        Err(AppendError::HigherVote(vote)) => (Wire::HigherVote(put_vote(vote)), None),
+    };
+    pb::AppendResponse {
+        result: Some(result),
+        hint: hint.map(|hint| pb::ConflictHint {
+            entries: hint.log_ids.iter().map(put_log_id).collect(),
+        }),
+    }
+}
+
+pub fn get_append_response(
+    response: pb::AppendResponse,
+    sent: AppendRange,
+) -> Result<AppendResult<TypeConfig>, Malformed> {
     use pb::append_response::Result as Wire;
     Ok(match response.result.ok_or(Malformed::Missing("result"))? {
-        Wire::Stored(true) => AppendEntriesResponse::Success,
-        Wire::Stored(false) => AppendEntriesResponse::PartialSuccess(None),
-        Wire::Partly(upto) => AppendEntriesResponse::PartialSuccess(Some(get_log_id(upto)?)),
-        Wire::Conflict(_) => AppendEntriesResponse::Conflict,
-        Wire::HigherVote(vote) => AppendEntriesResponse::HigherVote(get_vote(Some(vote))?),
+        Wire::Stored(true) => Ok(sent.last),
+        Wire::Stored(false) => Ok(None),
+        Wire::Partly(upto) => Ok(Some(get_log_id(upto)?).min(sent.last)),
+        Wire::Conflict(_) => Err(AppendError::Conflict {
+            // An append from the beginning of the log has no previous entry that could conflict.
+            log_id: sent.prev.ok_or(Malformed::Missing("a position to conflict with"))?,
+            hint: response.hint.map(get_hint).transpose()?,
+        }),
+        Wire::HigherVote(vote) => Err(AppendError::HigherVote(get_vote(Some(vote))?)),
     })
+}
+
+fn get_hint(hint: pb::ConflictHint) -> Result<ConflictHint<TypeConfig>, Malformed> {
+    let entries: Result<Vec<_>, _> = hint.entries.into_iter().map(get_log_id).collect();
+    entries.map(ConflictHint::new)
 }
 
 pub fn put_vote_request(request: &VoteRequest<TypeConfig>) -> pb::VoteRequest {
     pb::VoteRequest {
         vote: Some(put_vote(&request.vote)),
         last: request.last_log_id.as_ref().map(put_log_id),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub fn get_vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Malformed> {
+/// `own` is the receiver's vote. A transfer overrides only the lease of the leader that has asked for it. The message
+/// need not name that leader, because it has led the term before the candidate's, and a term has only one.
+pub fn get_vote_request(request: pb::VoteRequest, own: Option<Vote>) -> Result<VoteRequest<TypeConfig>, Malformed> {
     let vote = get_vote(request.vote)?;
     if vote.committed {
         return Err(Malformed::Committed);
     }
     let last = request.last.map(get_log_id).transpose()?;
     let mut decoded = VoteRequest::new(vote, last);
-    decoded.leadership_transfer = request.transfer;
+    let has_asked = |leader: &Vote| request.transfer && leader.leader_id.term + 1 == vote.leader_id.term;
+    decoded.leadership_transfer_from = own.filter(has_asked);
     Ok(decoded)
 }
 
@@ -294,6 +329,23 @@ mod tests {
         assert_eq!(gap(&[(10, 6)], Some((2, 5))), future);
     }
 
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_term_before() {
+        let overridden = |transfer, leader_term| {
+            let request = pb::VoteRequest {
+                vote: Some(put_vote(&Vote::new(5, 2))),
+                last: None,
+                transfer,
+            };
+            let own = Vote::new_committed(leader_term, 1);
+            get_vote_request(request, Some(own)).unwrap().leadership_transfer_from == Some(own)
+        };
+        assert!(overridden(true, 4));
+        assert!(!overridden(false, 4));
+        assert!(!overridden(true, 3));
+        assert!(!overridden(true, 5));
+    }
+
     /// A term at the end of its range would leave no room for the next election.
     #[test]
     fn forged_terms_and_votes_are_errors() {
@@ -309,7 +361,7 @@ mod tests {
             last: None,
             transfer: false,
         };
-        assert_eq!(get_vote_request(request), Err(Malformed::Committed));
+        assert_eq!(get_vote_request(request, None), Err(Malformed::Committed));
         let mut uncommitted = append(&[], None, 1);
         uncommitted.vote = Some(vote(1, false));
         assert!(matches!(get_append(uncommitted), Err(Malformed::NotCommitted)));

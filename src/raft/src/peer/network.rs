@@ -1,9 +1,10 @@
 //! Sends openraft's requests to peers: openraft's network traits, implemented on [`Network`].
 
 use super::append_window::{SentAppend, in_window};
-use super::message::{self, Malformed};
+use super::message::{self, AppendRange, Malformed};
 use super::purge_holds::PurgeHolds;
 use super::slow_followers::{MatchIndex, unless_lagging};
+use super::transfers::{Transfer, Transfers};
 use super::{Backlog, Lane, Network, PeerError, Reason, Reply, Request, Response};
 use crate::feature_levels::Levels;
 use crate::log_store::LogStore;
@@ -15,13 +16,14 @@ use crate::write_throttle::WriteThrottle;
 use futures_util::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{AnyError, EmptyNode, EntryPayload, OptionalSend};
+use quorate_store::Image;
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +40,7 @@ const BACKOFF: Duration = Duration::from_millis(50);
 pub struct Peers {
     pub network: Arc<dyn Network>,
     pub holds: PurgeHolds,
+    pub(crate) transfers: Transfers,
     pub(crate) priorities: Arc<Priorities>,
     pub(crate) timings: Arc<ElectionTimings>,
     pub(crate) log: LogStore,
@@ -49,6 +52,7 @@ pub struct Peers {
 pub struct Peer {
     network: Arc<dyn Network>,
     holds: PurgeHolds,
+    transfers: Transfers,
     priorities: Arc<Priorities>,
     timings: Arc<ElectionTimings>,
     log: LogStore,
@@ -58,6 +62,7 @@ pub struct Peer {
     /// The lane for appends. Within a replication stream, an append without entries reports a commit. It stays on the
     /// lane of the stream, because it must not overtake entries that the follower needs first.
     lane: Lane,
+    transfer: Option<Transfer>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Peers {
@@ -77,6 +82,7 @@ impl Peers {
         Peer {
             network: self.network.clone(),
             holds: self.holds.clone(),
+            transfers: self.transfers.clone(),
             priorities: self.priorities.clone(),
             timings: self.timings.clone(),
             log: self.log.clone(),
@@ -84,6 +90,7 @@ impl Peers {
             throttle: self.throttle.clone(),
             target,
             lane,
+            transfer: None,
         }
     }
 }
@@ -116,36 +123,22 @@ impl Peer {
         Ok(response)
     }
 
-    fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> (SentRange, Reply) {
-        let sent = SentRange::of(&request);
+    fn start_transfer(&self, vote: Vote, snapshot: super::Snapshot, image: Image) -> Transfer {
+        let last = snapshot.meta.last_log_id;
+        let hold = self.holds.hold(last.map_or(0, |id| position(id.index)));
+        let backlog = Backlog::begin(self.log.clone(), self.throttle.clone());
+        let sent = self.network.snapshot(self.target, vote, snapshot, backlog);
+        let task = crate::runtime::spawn(async move {
+            let _hold = hold;
+            sent.await
+        });
+        self.transfers.begin(self.target, image, task)
+    }
+
+    fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> (AppendRange, Reply) {
+        let sent = AppendRange::of(&request);
         let request = Request::Append(message::put_append(request));
         (sent, self.network.call(self.target, self.lane, request))
-    }
-
-    /// Whether the follower is known to have all entries of a request, so that they need not be sent.
-    ///
-    /// A new leader finds the last entry that it shares with a follower by binary search, from the beginning of the
-    /// log. On a slow link that takes up to a second. But followers that have voted for it have reported their last
-    /// entry with the vote, and a vote is durable only together with everything before it in the log.
-    fn follower_has(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let last = request.entries.last().map(|entry| entry.log_id.index);
-        let term = request.vote.leader_id.term;
-        last.is_some_and(|last| self.lane == Lane::Log && self.timings.knows_log(self.target, term, last))
-    }
-}
-
-/// The log positions that an append request covers.
-struct SentRange {
-    prev: Option<crate::types::LogId>,
-    last: Option<crate::types::LogId>,
-}
-
-impl SentRange {
-    fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
-        Self {
-            prev: request.prev_log_id,
-            last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
-        }
     }
 }
 
@@ -171,9 +164,13 @@ fn read_response<T>(
     }
 }
 
-async fn read_append(target: u64, reply: Reply) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+async fn read_append(
+    target: u64,
+    sent: AppendRange,
+    reply: Reply,
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let read = |response| match response {
-        Response::Append(response) => Some(message::get_append_response(response)),
+        Response::Append(response) => Some(message::get_append_response(response, sent)),
         _ => None,
     };
     read_response(receive(target, reply).await, read)
@@ -198,9 +195,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let (_, reply) = self.append(rpc);
-        read_append(self.target, reply).await
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let (sent, reply) = self.append(rpc);
+        read_append(self.target, sent, reply).await
     }
 
     /// Sends requests as they come, without waiting for earlier responses. Responses are returned in the order of the
@@ -211,7 +208,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -240,27 +237,15 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             .map(move |request| {
                 let bytes = request.entries.iter().map(payload_bytes).sum();
                 // Send here, not when the future is first polled, to keep the order.
-                let (sent, reply) = if self.follower_has(&request) {
-                    (SentRange::of(&request), None)
-                } else {
-                    let (sent, reply) = self.append(request);
-                    (sent, Some(reply))
-                };
+                let (sent, reply) = self.append(request);
                 begun.begin(sent.prev.map(|prev| prev.index));
                 let timed = timed.clone().map(|timings| (timings, Instant::now()));
                 let response = Box::pin(async move {
-                    let Some(reply) = reply else {
-                        return Ok(Ok(sent.last));
-                    };
-                    let response = read_append(target, reply).await?;
+                    let response = read_append(target, sent, reply).await?;
                     if let Some((timings, begun)) = timed {
                         timings.record_latency(target, begun.elapsed());
                     }
-                    if response.is_conflict() && sent.prev.is_none() {
-                        // An append from the beginning of the log has no previous entry that could conflict.
-                        return Err(network_error(&Malformed::Missing("a position to conflict with")));
-                    }
-                    Ok(response.into_stream_result(sent.prev, sent.last))
+                    Ok(response)
                 });
                 SentAppend { bytes, response }
             });
@@ -282,17 +267,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             Response::Vote(response) => Some(message::get_vote_response(response)),
             _ => None,
         };
-        let response = self
-            .request_vote(Request::Vote(message::put_vote_request(&rpc)), read)
-            .await?;
-        if response.vote_granted
-            && let Some(last) = response.last_log_id
-            && self.log.contains(last)
-        {
-            self.timings
-                .record_log(self.target, rpc.vote.leader_id.term, last.index);
-        }
-        Ok(response)
+        self.request_vote(Request::Vote(message::put_vote_request(&rpc)), read)
+            .await
     }
 
     /// The trait's default grants every request, which would silently switch pre-vote off.
@@ -325,23 +301,30 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        // Taken first, because an interrupted transfer that no call resumes would pin its image.
+        let interrupted = self.transfer.take();
         if self.levels.is_too_old(self.target) {
             let old = AnyError::error("the member runs an older version, which can't apply what the snapshot has");
             return Err(StreamingError::Unreachable(Unreachable::new(&old)));
         }
-        let _hold = self
-            .holds
-            .hold(snapshot.meta.last_log_id.map_or(0, |id| position(id.index)));
-        let backlog = Backlog::begin(self.log.clone(), self.throttle.clone());
-        let transfer = self.network.snapshot(self.target, vote, snapshot, backlog);
-        tokio::select! {
+        let SnapshotData::Image(image) = &snapshot.snapshot else {
+            let foreign = AnyError::error("the snapshot is not this member's own");
+            return Err(StreamingError::Unreachable(Unreachable::new(&foreign)));
+        };
+        let image = image.clone();
+        // openraft takes a success for that of this call's snapshot, so an earlier one does not do.
+        let running = interrupted.filter(|running| running.sends(&image));
+        let transfer = running.unwrap_or_else(|| self.start_transfer(vote, snapshot, image));
+        let sent = tokio::select! {
             biased;
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = transfer => match sent {
-                Ok(vote) => Ok(SnapshotResponse::new(vote)),
-                Err(error @ PeerError::Lost { .. }) => Err(StreamingError::Network(NetworkError::new(&error))),
-                Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
-            },
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            sent = self.transfer.insert(transfer).response() => sent,
+        };
+        self.transfer = None;
+        match sent {
+            Ok(vote) => Ok(SnapshotResponse::new(vote)),
+            Err(error @ PeerError::Lost { .. }) => Err(StreamingError::Network(NetworkError::new(&error))),
+            Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
         }
     }
 

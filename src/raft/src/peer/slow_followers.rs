@@ -9,8 +9,8 @@ use crate::runtime::watch;
 use crate::types::{TypeConfig, position};
 use futures_util::{Stream, StreamExt, stream};
 use openraft::AnyError;
-use openraft::error::{NetworkError, RPCError};
-use openraft::raft::StreamAppendResult;
+use openraft::errors::{NetworkError, RPCError};
+use openraft::raft::AppendResult;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tracing::warn;
@@ -48,16 +48,16 @@ impl MatchIndex {
     }
 }
 
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Response = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Passes on the responses of `member`. Ends the stream with an error when the member holds up purges and does not
 /// catch up.
 pub(super) fn unless_lagging(
-    responses: impl Stream<Item = AppendResult> + Send + Unpin,
+    responses: impl Stream<Item = Response> + Send + Unpin,
     at: MatchIndex,
     purges: watch::Receiver<Purge>,
     member: u64,
-) -> impl Stream<Item = AppendResult> + Send {
+) -> impl Stream<Item = Response> + Send {
     let lag = Lag {
         purges,
         at,

@@ -5,11 +5,10 @@ use crate::batch::Batch;
 use crate::types::{FnResponder, TypeConfig};
 use crate::write_throttle::Admission;
 use openraft::Raft;
-use openraft::error::ClientWriteError;
+use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use openraft::storage::RaftStateMachine;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use quorate_store::planted;
 use quorate_types::proto::quorate::peer::{Moment, forward_response::ForwardStatus};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,8 +37,7 @@ impl Proposer {
             return ForwardStatus::NoSpace;
         }
         // Checked last, so that every delay counts, on the way and here.
-        #[cfg(feature = "planted")]
-        let since = since.filter(|_| !planted_bugs::is(Bug::OldBatchTaken));
+        let since = since.filter(|_| !planted!(OldBatchTaken));
         match since.map(|since| self.clocks.age(since)) {
             Some(Some(age)) if age > self.clocks.proposal_ttl() => return ForwardStatus::TooOld,
             // Dated by the clock of an earlier process of this member. The sender repeats it with a date of the present

@@ -9,8 +9,7 @@ use crate::batch::{Batch, Origin};
 use crate::leadership::Leadership;
 use quorate_store::Reservation;
 use quorate_store::command::Outcome;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use quorate_store::planted;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,8 +65,7 @@ impl InFlightBatch {
     /// True if no caller waits for it any more, or it is too old for one to wait. It must not be sent again, because
     /// its effects would come too late and could undo newer writes.
     pub fn is_expired(&self, proposal_ttl: Duration) -> bool {
-        #[cfg(feature = "planted")]
-        if planted_bugs::is(Bug::OldBatchTaken) {
+        if planted!(OldBatchTaken) {
             return false;
         }
         self.is_abandoned() || self.queued_at.elapsed() > proposal_ttl

@@ -12,8 +12,8 @@
 //!
 //! In a cluster of five the leader queries two followers, and so on. If they don't respond soon, it queries all voters.
 //!
-//! Only responses to these queries count. openraft's own ReadIndex also counts acknowledgements of appends, and may
-//! date one by a later request. It then takes an acknowledgement from before an election for one from after it.
+//! Only responses to these queries count. The acknowledgement of an append may have been under way since before an
+//! election.
 
 use crate::handle::{RaftHandle, read_state};
 use crate::peer::{Lane, Network, Request, Response};
@@ -22,9 +22,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::error::Fatal;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
+use openraft::errors::Fatal;
+use parking_lot::Mutex;
+use quorate_store::planted;
 use quorate_types::proto::quorate::peer::ReadIndex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,12 +88,12 @@ pub(super) struct Quorum {
     pub raft: RaftHandle,
     pub network: Arc<dyn Network>,
     /// The followers that confirmed the last round. The next round queries them first.
-    pub responsive: Vec<u64>,
+    pub responsive: Mutex<Vec<u64>>,
 }
 
 impl Quorum {
     /// Queries voters until a quorum has confirmed that this member leads `term`. The caller sets the time limit.
-    pub async fn read_index(&mut self, term: u64) -> ReadIndexResult {
+    pub async fn read_index(&self, term: u64) -> ReadIndexResult {
         let mut queried = self.fewest_followers();
         let query = |voter| wait_for_vote(&*self.network, voter, term);
         let mut responses: FuturesUnordered<_> = queried.iter().copied().map(query).collect();
@@ -108,16 +108,15 @@ impl Quorum {
         loop {
             let voters = match tally(&self.raft, term, confirmed.clone()).await {
                 Ok(Tally::Committed(upto)) => {
-                    self.responsive = confirmed;
+                    *self.responsive.lock() = confirmed;
                     return ReadIndexResult::Position(upto);
                 }
                 Ok(Tally::NoQuorum { voters }) => voters,
                 Ok(Tally::NotLeading) => return ReadIndexResult::Unconfirmed,
                 Err(_) => return ReadIndexResult::Stopped,
             };
-            #[cfg(feature = "planted")]
-            if planted_bugs::is(Bug::OldAckCounted) {
-                return self.read_index_of_openraft().await;
+            if planted!(OldAckCounted) {
+                return self.read_index_by_any_acknowledgement().await;
             }
             for voter in voters {
                 if voter != self.member && !queried.contains(&voter) {
@@ -138,17 +137,26 @@ impl Quorum {
         let mut voters: Vec<u64> = metrics.borrow_watched().membership_config.voter_ids().collect();
         let needed = voters.len() / 2;
         voters.retain(|voter| *voter != self.member);
-        voters.sort_by_key(|voter| !self.responsive.contains(voter));
+        let responsive = self.responsive.lock();
+        voters.sort_by_key(|voter| !responsive.contains(voter));
         voters.truncate(needed);
         voters
     }
 
-    #[cfg(feature = "planted")]
-    async fn read_index_of_openraft(&self) -> ReadIndexResult {
-        match self.raft.get_read_linearizer(openraft::ReadPolicy::ReadIndex).await {
-            Ok(linearizer) => ReadIndexResult::Position(position(linearizer.read_log_id().index())),
-            Err(_) => ReadIndexResult::Unconfirmed,
+    /// Only for the planted bug `OldAckCounted`.
+    async fn read_index_by_any_acknowledgement(&self) -> ReadIndexResult {
+        let mut metrics = self.raft.data_metrics();
+        let before = metrics.borrow_watched().last_quorum_acked;
+        while metrics.changed().await.is_ok() {
+            let now = metrics.borrow_watched();
+            if now.last_quorum_acked != before {
+                let committed = now.last_quorum_acked.and(now.cluster_committed);
+                return committed.map_or(ReadIndexResult::Unconfirmed, |id| {
+                    ReadIndexResult::Position(position(id.index))
+                });
+            }
         }
+        ReadIndexResult::Stopped
     }
 }
 
@@ -158,8 +166,7 @@ async fn wait_for_vote(network: &dyn Network, voter: u64, term: u64) -> u64 {
         let request = Request::ReadIndex(ReadIndex::default());
         match network.call(voter, Lane::Control, request).await {
             Ok(Ok(Response::ReadIndex(response))) if response.voted == term => return voter,
-            #[cfg(feature = "planted")]
-            Ok(Ok(Response::ReadIndex(_))) if planted_bugs::is(Bug::OtherVoteCounted) => return voter,
+            Ok(Ok(Response::ReadIndex(_))) if planted!(OtherVoteCounted) => return voter,
             _ => sleep(RETRY_INTERVAL).await,
         }
     }

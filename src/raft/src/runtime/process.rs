@@ -12,7 +12,11 @@ use tokio::time::Instant;
 thread_local! {
     /// The process whose task is being polled.
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
+    /// What that task has begun to block on.
+    static BLOCKER: RefCell<Option<Blocker>> = const { RefCell::new(None) };
 }
+
+type Blocker = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Cheap to clone; clones are the same process.
 #[derive(Clone, Debug)]
@@ -56,6 +60,7 @@ impl Process {
         let task = tokio::spawn(ProcessTask {
             process: self.clone(),
             future: Box::pin(future),
+            blocker: None,
         });
         let mut state = self.0.lock();
         if state.ended {
@@ -68,6 +73,12 @@ impl Process {
         }
         state.tasks.push(task.abort_handle());
         task
+    }
+
+    /// Like a blocking call: no part of the calling task runs until `blocker` has completed.
+    pub async fn block_on(blocker: Blocker) {
+        BLOCKER.set(Some(blocker));
+        tokio::task::yield_now().await;
     }
 
     /// Like SIGSTOP: from now on none of its tasks runs. Time passes, and messages to it still arrive.
@@ -132,6 +143,7 @@ impl Process {
 struct ProcessTask<F> {
     process: Process,
     future: Pin<Box<F>>,
+    blocker: Option<Blocker>,
 }
 
 impl<F: Future> Future for ProcessTask<F> {
@@ -142,7 +154,12 @@ impl<F: Future> Future for ProcessTask<F> {
             return Poll::Pending;
         }
         let _entered = Entered(CURRENT.replace(Some(self.process.clone())));
-        self.future.as_mut().poll(cx)
+        if let Some(blocker) = &mut self.blocker {
+            std::task::ready!(blocker.as_mut().poll(cx));
+        }
+        let polled = self.future.as_mut().poll(cx);
+        self.blocker = BLOCKER.take();
+        polled
     }
 }
 

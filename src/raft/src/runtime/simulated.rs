@@ -1,8 +1,8 @@
 //! tokio, made repeatable for tasks of a [`Process`]: random numbers come from its seed, and no other threads are used.
 
 use super::Process;
-use openraft::TokioRuntime;
 use openraft::async_runtime::AsyncRuntime;
+use openraft::impls::TokioRuntime;
 use rand_core::TryRng;
 use std::convert::Infallible;
 use std::future::Future;

@@ -24,6 +24,7 @@ use crate::error::Error;
 use crate::event::{Event, EventBatch, LeaseEnd};
 use crate::mvcc::tally::Write;
 use crate::mvcc::version::Version;
+use crate::planted;
 use crate::state::{Mvcc, Shared};
 use crate::tables::Tables;
 use crate::tables::batch_dedup::Origin;
@@ -363,13 +364,7 @@ impl<'s> Step<'s> {
     /// Deletes the lease and its attached keys, in byte order and in one revision. An expiry that was proposed in
     /// another term does nothing, because that leader may have missed a renewal.
     fn revoke(&mut self, id: i64, expired_in_term: u64) -> Result<Reply, Error> {
-        #[cfg(feature = "planted")]
-        let expired_in_term = if crate::planted_bugs::is(crate::planted_bugs::Bug::StaleLeaseRevoke) {
-            0
-        } else {
-            expired_in_term
-        };
-        if expired_in_term != 0 && expired_in_term != self.term {
+        if expired_in_term != 0 && expired_in_term != self.term && !planted!(StaleLeaseRevoke) {
             return Ok(Reply::Done);
         }
         let keys = self.tables.leases.revoke(id, &mut self.system);

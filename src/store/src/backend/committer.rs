@@ -15,6 +15,7 @@ use super::error::Error;
 use super::shared::{Control, Queued, Role, Shared, Stop};
 use super::view::{InUse, Published};
 use super::{CommitStats, Options};
+use crate::planted;
 use crate::simulation_hooks::Stopwatch;
 
 pub(super) struct Committer {
@@ -181,8 +182,7 @@ impl Committer {
             .take_while(|change| control.may_commit(change.applied))
         {
             share += change.cost.share;
-            #[cfg(feature = "planted")]
-            if count > 0 && crate::planted_bugs::is(crate::planted_bugs::Bug::AppliedOutsideCommit) {
+            if count > 0 && planted!(AppliedOutsideCommit) {
                 break;
             }
             if count > 0 && share > share_max {

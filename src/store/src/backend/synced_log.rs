@@ -4,8 +4,7 @@
 //! included that entry, a power loss could leave a store with entries that the log lacks, or has replaced by others. So
 //! the changes of an entry stay in memory until the log has synced it.
 
-#[cfg(feature = "planted")]
-use crate::planted_bugs::{self, Bug};
+use crate::planted;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncedLog {
@@ -17,8 +16,7 @@ pub struct SyncedLog {
 
 impl SyncedLog {
     pub fn has(self, index: u64) -> bool {
-        #[cfg(feature = "planted")]
-        if planted_bugs::is(Bug::CommitAheadOfLog) {
+        if planted!(CommitAheadOfLog) {
             return true;
         }
         index <= self.upto

@@ -20,6 +20,7 @@ use crate::mvcc::index::Index;
 use crate::mvcc::index_builder::IndexBuilder;
 use crate::mvcc::open_reads::OpenReads;
 use crate::mvcc::value_cache::ValueCache;
+use crate::planted;
 use crate::tables::Tables;
 use crate::tables::leases::{LEASE_BYTES, attachment_bytes};
 use crate::tables::v2::Tree;
@@ -75,8 +76,7 @@ impl Restored {
         // Nothing was ever committed to a file whose revision is 0. Then `applied` is None, not an entry with index 0.
         let fresh = recovered.revision == 0;
         let revision = recovered.revision.max(1);
-        #[cfg(feature = "planted")]
-        let revision = if crate::planted_bugs::is(crate::planted_bugs::Bug::LowerRevisionAfterCrash) {
+        let revision = if planted!(LowerRevisionAfterCrash) {
             (revision - 1).max(1)
         } else {
             revision

@@ -259,15 +259,18 @@ fn run(steps: Vec<Step>) {
     }
 }
 
-/// Runs the same cases every time. `PROPTEST_CASES` sets their number.
+/// Runs the same cases every time. `PROPTEST_CASES` sets their number, and `QUORATE_SEED` selects others.
 #[test]
 fn the_lessor_agrees_with_the_model() {
     let config = ProptestConfig {
         failure_persistence: None,
         ..ProptestConfig::default()
     };
-    let seed = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
-    let mut runner = TestRunner::new_with_rng(config, seed);
+    let mut seed = [7; 32];
+    if let Ok(given) = std::env::var("QUORATE_SEED") {
+        seed[..8].copy_from_slice(&given.parse::<u64>().unwrap().to_le_bytes());
+    }
+    let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &seed));
     let ran = runner.run(&proptest::collection::vec(step(), 0..120), |steps| {
         run(steps);
         Ok(())

@@ -14,6 +14,7 @@ use crate::mvcc::index::{NewVersion, Resume};
 use crate::mvcc::pair;
 use crate::mvcc::range_scan::RangeScan;
 use crate::mvcc::version::Version;
+use crate::planted;
 
 impl Step<'_> {
     fn next_row(&self) -> RowId {
@@ -117,8 +118,7 @@ impl Step<'_> {
 
     pub(in crate::apply) fn delete_range(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
         let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-        #[cfg(feature = "planted")]
-        let range = if crate::planted_bugs::is(crate::planted_bugs::Bug::RangeCutShort) {
+        let range = if planted!(RangeCutShort) {
             KeyRange::new(request.key.clone(), Bytes::new())
         } else {
             range

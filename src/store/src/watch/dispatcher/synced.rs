@@ -6,6 +6,7 @@ use super::super::payload::{Change, Chunk, load_prevs};
 use super::super::{HistoryError, Options};
 use super::{Dispatcher, State};
 use crate::event::EventBatch;
+use crate::planted;
 use quorate_types::{KeyRange, Revision};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,9 +18,7 @@ impl Dispatcher {
             if batch.revision <= self.dispatched {
                 continue; // dispatched already, or skipped
             }
-            let gap = batch.revision > self.dispatched.next();
-            #[cfg(feature = "planted")]
-            let gap = gap && !crate::planted_bugs::is(crate::planted_bugs::Bug::InstallWithoutResync);
+            let gap = batch.revision > self.dispatched.next() && !planted!(InstallWithoutResync);
             if gap {
                 self.flush(&mut touched);
                 self.skip_to(Revision(batch.revision.0 - 1));

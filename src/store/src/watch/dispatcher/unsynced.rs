@@ -10,6 +10,7 @@ use super::super::outbox::QueuePosition;
 use super::super::payload::Chunk;
 use super::super::slots::Ticket;
 use super::{Dispatcher, State};
+use crate::planted;
 use quorate_types::{KeyRange, Revision};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -243,8 +244,7 @@ impl Dispatcher {
             }
             Err(HistoryError::Compacted { at }) => {
                 let compacted = self.history.compacted().max(at);
-                #[cfg(feature = "planted")]
-                if crate::planted_bugs::is(crate::planted_bugs::Bug::EventDroppedAtCompaction) {
+                if planted!(EventDroppedAtCompaction) {
                     let through = Revision(compacted);
                     return members
                         .into_iter()

@@ -1,19 +1,11 @@
-//! The runtime for openraft: tokio, with longer time limits for the responses of peers.
-//!
-//! openraft has no settings for these limits. It waits one heartbeat interval for the response to a heartbeat, so no
-//! leader could keep its lease where a round trip takes longer. It waits `election_timeout_min` for the response to a
-//! vote, though a voter syncs its log before it responds. Both limits reach [`AsyncRuntime::timeout`], which openraft
-//! otherwise calls only to find out whether its core has ended. A link reports at once when it breaks or its peer is
-//! silent. So the limits here only matter for peers that respond to other requests and not this one.
+//! The runtime for openraft in simulations: tokio, with the tasks, channels and random numbers of a process.
 
+use openraft::OptionalSend;
 use openraft::async_runtime::AsyncRuntime;
-use openraft::{OptionalSend, TokioRuntime};
+use openraft::impls::TokioRuntime;
 use std::future::Future;
 use std::io;
 use std::time::Duration;
-
-/// Factor by which openraft's time limits are extended.
-const TIMEOUT_FACTOR: u32 = 10;
 
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
@@ -25,9 +17,9 @@ impl AsyncRuntime for Runtime {
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = super::Rng;
+    type ThreadLocalRng = super::simulated::Rng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = super::Watch;
+    type Watch = super::watch::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
@@ -48,7 +40,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration * TIMEOUT_FACTOR, future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
@@ -60,7 +52,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        super::rng()
+        super::simulated::rng()
     }
 
     fn new(threads: usize) -> Self {
