@@ -21,23 +21,32 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        // Small segments, because the suite creates dozens of logs with a few entries each.
-        let options = quorate_wal::Options {
-            segment_bytes: 1 << 20,
-            ..quorate_wal::Options::new(dir.path().join("wal"))
-        };
-        let (wal, _) = Wal::open(options, Arc::new(RealDisk)).unwrap();
-        let (_, machine, _) = open(dir.path());
-        Ok((dir, LogStore::new(wal), machine))
+        let log = open_log(dir.path());
+        let (_, machine, _) = open(dir.path(), log.clone());
+        Ok((dir, log, machine))
     }
 }
 
-fn open(dir: &Path) -> (Store, StateMachine, watch::Receiver<u64>) {
+fn open_log(dir: &Path) -> LogStore {
+    // Small segments, because the suite creates dozens of logs with a few entries each.
+    let options = quorate_wal::Options {
+        segment_bytes: 1 << 20,
+        ..quorate_wal::Options::new(dir.join("wal"))
+    };
+    let (wal, _) = Wal::open(options, Arc::new(RealDisk)).unwrap();
+    LogStore::new(wal)
+}
+
+fn open(dir: &Path, log: LogStore) -> (Store, StateMachine, watch::Receiver<u64>) {
     let mut options = Options::default();
     options.backend.reserve_bytes = 0;
     let (store, applier) = Store::open(&dir.join("backend"), options, Box::new(())).unwrap();
     let (listeners, applied) = Listeners::detached();
-    (store.clone(), StateMachine::new(applier, store, listeners), applied)
+    (
+        store.clone(),
+        StateMachine::new(applier, store, log, listeners),
+        applied,
+    )
 }
 
 #[tokio::test]
@@ -50,8 +59,8 @@ async fn log_and_state_machine_pass_the_suite_of_openraft() {
 #[tokio::test]
 async fn a_received_snapshot_is_installed_and_announced() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let (_, mut from, _) = open(dirs[0].path());
-    let (store, mut to, applied) = open(dirs[1].path());
+    let (_, mut from, _) = open(dirs[0].path(), open_log(dirs[0].path()));
+    let (store, mut to, applied) = open(dirs[1].path(), open_log(dirs[1].path()));
     for index in 0..4 {
         let membership = Membership::new_with_defaults(vec![[1, 2 + index].into()], []);
         let entry = <Entry as openraft::entry::RaftEntry>::new_membership(log_id(1, index), membership);

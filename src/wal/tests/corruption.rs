@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kit::{DIR, OWNER, all, cases, entry, open, options, pos, segment, until, wait};
+use kit::{DIR, OWNER, all, entry, generated, open, options, pos, segment, until, wait};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use quorate_wal::check::check;
 use quorate_wal::disk::{Disk, FaultyDisk, Tear};
 use quorate_wal::{Entry, Error, Options, Wal};
@@ -814,7 +813,7 @@ fn a_torn_tail_never_reappears() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: cases(400), failure_persistence: None, rng_seed: RngSeed::Fixed(0x51ed), ..ProptestConfig::default() })]
+    #![proptest_config(generated(400))]
 
     /// Opening returns a log or an error, whatever bytes the files have.
     #[test]

@@ -5,9 +5,8 @@ mod kit;
 
 use std::path::Path;
 
-use kit::{Runs, Step, World, cases};
+use kit::{Runs, Step, World, generated};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use quorate_wal::disk::{FaultyDisk, Tear};
 
 const fn append(entries: u8, bytes: u16) -> Step {
@@ -322,7 +321,7 @@ fn runs() -> impl Strategy<Value = Runs> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: cases(300), failure_persistence: None, rng_seed: RngSeed::Fixed(0x51ed), ..ProptestConfig::default() })]
+    #![proptest_config(generated(300))]
 
     #[test]
     fn the_log_agrees_with_a_naive_model(steps in prop::collection::vec(step(), 1..60), runs in runs()) {

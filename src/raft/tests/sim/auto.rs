@@ -126,6 +126,7 @@ impl World {
             catchup_entries: 100,
             proposal_ttl: Duration::from_secs(6),
             unsynced_bytes: usize::MAX,
+            apply_window: 4096,
         });
         Arc::new(Self {
             hosts: Mutex::new((1..=plan.founders).map(|host| (host, Host::default())).collect()),

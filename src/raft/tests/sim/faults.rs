@@ -21,6 +21,7 @@ enum Fault {
     SlowLink,
     SlowDisk,
     Hang,
+    SlowApply,
     /// A sync of the log fails.
     Fail,
     /// A member's lease clock changes its speed.
@@ -45,6 +46,7 @@ pub async fn run(world: Arc<World>) {
         (which.slow_links, Fault::SlowLink),
         (which.slow_disks, Fault::SlowDisk),
         (which.hangs, Fault::Hang),
+        (which.slow_apply, Fault::SlowApply),
         (which.fails, Fault::Fail),
         (which.drift, Fault::Drift),
     ];
@@ -183,6 +185,17 @@ async fn inject(world: Arc<World>, fault: Fault) {
                 machine.clock.set(rate);
             }
         }
+        Fault::SlowApply => {
+            let disk_speed = DiskSpeed {
+                apply_ms: random.below(30),
+                apply_hangs: random.chance(30),
+                ..FAST_DISK
+            };
+            note(&(one, disk_speed));
+            set_disk_speed(&world, one, disk_speed);
+            sleep(long).await;
+            set_disk_speed(&world, one, FAST_DISK);
+        }
         Fault::SlowDisk | Fault::Hang => {
             note(&one);
             let sync_ms = 10 + random.below(150);
@@ -195,6 +208,7 @@ async fn inject(world: Arc<World>, fault: Fault) {
                 commit_ms: if is_only_log { FAST_DISK.commit_ms } else { commit_ms },
                 log_hangs,
                 store_hangs: log_hangs && !is_only_log,
+                ..FAST_DISK
             };
             set_disk_speed(&world, one, disk_speed);
             sleep(long).await;

@@ -116,6 +116,10 @@ fn one_follower_at_a_time_does_not_depose_the_leader() {
         in_world(seed, false, of(3), async |world| {
             let leader = settled(&world).await;
             let before = terms(&world);
+            // Otherwise the leader would hand over to the follower that reaches both others.
+            for follower in followers(&world, leader) {
+                world.serving(follower).unwrap().1.quarantine();
+            }
             for follower in followers(&world, leader) {
                 reject(&world, leader, &[follower], true, true);
                 sleep(3 * ELECTION).await;

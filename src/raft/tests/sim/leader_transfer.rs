@@ -2,23 +2,47 @@
 
 use crate::clients::CallResult;
 use crate::faults::set_disk_speed;
+use crate::lasting::{Fault, longest_wait};
 use crate::machine::{ELECTION, FAST_DISK, HANGING_DISK, HEARTBEAT};
-use crate::net::Event;
-use crate::operator::remove;
+use crate::net::{Channel, Event, LANES};
 use crate::plan::{Faults, Plan};
+use crate::slow::put;
 use crate::world::{World, in_world};
 use quorate_raft::Node;
 use quorate_store::command::Command;
-use quorate_types::proto::etcdserverpb::PutRequest;
+use quorate_types::proto::quorate::MemberRemove;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub fn without_faults(plan: &mut Plan) {
     plan.members = 3;
+    plan.quiet = false;
+    plan.slow = None;
+    plan.apply_window = 4096;
     plan.faults = Faults::default();
     plan.duplicates = 0;
     plan.priorities.clear();
+}
+
+/// The plan of a scripted test with this many members, and the server's limits.
+pub fn calm(members: u64) -> impl FnOnce(&mut Plan) {
+    move |plan| {
+        without_faults(plan);
+        plan.calm();
+        plan.members = members;
+    }
+}
+
+/// Starts the members, and makes the first one the leader.
+pub async fn led_by_first(world: &World) {
+    let leader = settled(world).await;
+    let transfer = |_, node: Arc<Node>| async move { node.transfer(1, 4 * ELECTION).await };
+    assert!(matches!(
+        world.call(leader, 5 * ELECTION, transfer).await,
+        CallResult::Done(Ok(()))
+    ));
+    sleep(ELECTION).await;
 }
 
 /// Starts the members and returns the leader, long after its election.
@@ -97,54 +121,58 @@ fn a_transfer_whose_election_is_slow_reports_its_true_result() {
     assert!(results.contains(&(true, true)), "{results:?}");
 }
 
-/// Removes the leader's last peer, and asks the leader to step down after `delay`. Checks that writes go on. Returns
-/// true if the leader has begun a new term although its peer never led.
-async fn step_down_during_a_removal(world: Arc<World>, delay: Duration) -> bool {
-    let leader = settled(&world).await;
-    let first_peer = 1 + leader % 3;
-    let last_peer = 1 + first_peer % 3;
-    remove(&world, first_peer).await;
-    sleep(4 * ELECTION).await;
-    let term = async || {
-        let read = |_, node: Arc<Node>| async move { node.leadership().borrow().term };
-        match world.call(leader, ELECTION, read).await {
-            CallResult::Done(term) => term,
-            _ => panic!("the leader has ended"),
-        }
-    };
-    let term_before = term().await;
-    let step_down = async {
-        sleep(delay).await;
-        let step_down = |_, node: Arc<Node>| async move { node.step_down(ELECTION).await };
-        let _ = world.call(leader, 4 * ELECTION, step_down).await;
-    };
-    let peer_has_led = async {
-        let begun = Instant::now();
-        while begun.elapsed() < 4 * ELECTION {
-            if world.leader() == Some(last_peer) {
-                return true;
-            }
-            sleep(Duration::from_millis(1)).await;
-        }
-        false
-    };
-    let ((), (), peer_has_led) = tokio::join!(remove(&world, last_peer), step_down, peer_has_led);
-    let put = Command::Put(PutRequest {
-        key: "after".into(),
-        ..Default::default()
-    });
-    let written = world.command(leader, 10 * ELECTION, put).await;
-    assert!(matches!(written, CallResult::Done(Ok(_))), "no write after {delay:?}");
-    !peer_has_led && term().await > term_before
-}
-
+/// The removal of the only other voter takes effect while the leader waits for that voter to catch up.
 #[test]
 fn the_only_voter_recovers_from_a_transfer_to_a_removed_one() {
-    let recoveries = (0..30).filter(|delay_ms| {
-        let delay = Duration::from_millis(*delay_ms);
-        in_world(0, false, without_faults, |world| {
-            step_down_during_a_removal(world, delay)
-        })
+    in_world(0, false, calm(2), async |world| {
+        led_by_first(&world).await;
+        let (_, leader) = world.serving(1).unwrap();
+        let term = leader.term();
+        Fault::ApplyHangs(1).inject(&world);
+        let remove = Command::MemberRemove(MemberRemove { id: 2, strict: false });
+        assert!(matches!(
+            world.command(2, ELECTION, remove).await,
+            CallResult::Done(Ok((_, Ok(_))))
+        ));
+        let [_, log_lane, _] = LANES;
+        let [entries, _] = Channel::pair(1, 2, log_lane);
+        world.env.net.hold(entries);
+        assert!(timeout(HEARTBEAT / 2, put(&world, 1)).await.is_err());
+        let transfer = |_, node: Arc<Node>| async move { node.transfer(2, ELECTION).await };
+        let apply_removal = async {
+            sleep(HEARTBEAT / 2).await;
+            set_disk_speed(&world, 1, FAST_DISK);
+        };
+        tokio::join!(world.call(1, 2 * ELECTION, transfer), apply_removal);
+        assert!(!leader.has_vote(2));
+        timeout(5 * ELECTION, put(&world, 1)).await.unwrap();
+        assert!(leader.term() > term, "no transfer began after the removal");
     });
-    assert_ne!(recoveries.count(), 0, "no transfer began after the removal");
+}
+
+/// The links return as a star around the leader, so that only it can win. All others have a greater rank.
+#[test]
+fn a_leader_whose_transfer_has_failed_does_not_yield_for_good() {
+    for seed in 0..4 {
+        in_world(seed, false, calm(5), async |world| {
+            led_by_first(&world).await;
+            for one in 1..5 {
+                (one + 1..=5).for_each(|other| Fault::Cut(one, other).inject(&world));
+            }
+            let transfer = |_, node: Arc<Node>| async move { node.transfer(2, ELECTION).await };
+            assert!(matches!(
+                world.call(1, 2 * ELECTION, transfer).await,
+                CallResult::Done(Err(_))
+            ));
+            sleep(4 * ELECTION).await;
+            for other in 3..=5 {
+                world.env.net.cut(1, other, false);
+                world.env.net.cut(other, 1, false);
+            }
+            assert!(
+                longest_wait(&world, 1, 16 * ELECTION).await < 12 * ELECTION,
+                "seed {seed}"
+            );
+        });
+    }
 }

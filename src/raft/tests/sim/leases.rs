@@ -117,8 +117,6 @@ async fn one(world: &Arc<World>, id: i64) {
         lease.revoked = Some(Instant::now());
         let revoke = Command::LeaseRevoke(LeaseRevoke { id, expired_in_term: 0 });
         if let CallResult::Done(Ok((_, Ok(_)))) = world.command(world.some_member(), time_limit, revoke).await {
-            // A deposed leader may still vouch for its earlier responses for half an election timeout.
-            sleep(ELECTION).await;
             let renewed = world
                 .call(world.some_member(), time_limit, move |_, node| async move {
                     node.renew(id).await

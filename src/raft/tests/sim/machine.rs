@@ -2,7 +2,7 @@
 
 mod background;
 
-use self::background::{drive_hub, drive_log, drive_store};
+use self::background::{ApplySpeed, drive_hub, drive_log, drive_store};
 use crate::net::{Links, Net};
 use crate::random::SeededRng;
 use crate::recorder::Recorder;
@@ -59,23 +59,34 @@ pub struct Environment {
     pub proposal_ttl: Duration,
     /// See [`Options::unsynced_bytes`].
     pub unsynced_bytes: usize,
+    /// See [`Options::apply_window`].
+    pub apply_window: u64,
 }
 
 /// The speed of a member's disks.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskSpeed {
+    /// A sync takes from `sync_min_ms` to `sync_ms`.
+    pub sync_min_ms: u64,
     pub sync_ms: u64,
     /// Longest time between two commits of the store.
     pub commit_ms: u64,
     pub log_hangs: bool,
     pub store_hangs: bool,
+    /// The time that apply takes for each entry.
+    pub apply_ms: u64,
+    /// As when a hanging store has used up the memory for pending rows.
+    pub apply_hangs: bool,
 }
 
 pub const FAST_DISK: DiskSpeed = DiskSpeed {
+    sync_min_ms: 0,
     sync_ms: 3,
     commit_ms: 40,
     log_hangs: false,
     store_hangs: false,
+    apply_ms: 0,
+    apply_hangs: false,
 };
 
 pub const HANGING_DISK: DiskSpeed = DiskSpeed {
@@ -437,6 +448,7 @@ impl Machine {
                 known: self.known.clone(),
             },
             founders: self.founders.clone(),
+            observer: Arc::new(ApplySpeed(self.disk_speed.subscribe())),
             heartbeat: HEARTBEAT,
             election_timeout: env.election,
             snapshot_count: env.snapshot_count,
@@ -450,6 +462,7 @@ impl Machine {
             exits: network.exits.clone(),
             priority: self.priority,
             unsynced_bytes: env.unsynced_bytes,
+            apply_window: env.apply_window,
             clock: self.clock.clone(),
             clocks,
             ..Options::single_member(self.id)

@@ -6,7 +6,7 @@
 //!                          ├─ clients, also for several keys at once and for v2 keys, watchers, leases: their responses are
 //!                          │  recorded
 //!                          ├─ operator: adds and removes members, transfers leadership, compacts
-//!                          ├─ faults: overlapping
+//!                          ├─ faults: overlapping, or lasting while a connected majority must serve; growth: from one member
 //!                          └─ schedule: strikes at protocol events, and releases held messages one by one
 //!                   then all faults end: all members must reach the same state, and the records are checked
 //! ```
@@ -14,8 +14,9 @@
 //! Further tests: [`planted`] plants bugs that the simulation must find. [`leader_transfer`] measures a change of the
 //! leader and [`reads`] the cost of a read, both without faults. [`slow`] checks that members elect a leader and write
 //! although links and disks are slow, and [`slow_minority`] that a minority's disks delay no client. [`leader_exit`]
-//! checks when a leader is replaced early, and [`priorities`] which member leads. [`auto`] checks that members which are all started with one command line never
-//! found two clusters.
+//! checks when a leader is replaced early, and [`priorities`] and [`stalls`] which member leads. [`link_graphs`] cuts
+//! links in every way. [`auto`] checks that members which are all started with one command line never found two
+//! clusters.
 //!
 //! `QUORATE_SIM_SEED=n … -- --nocapture seeds` replays one seed and prints what happens. `QUORATE_SIM_MARKS=1` adds a
 //! line for each message. `QUORATE_SIM_SEEDS=a..b`, or a number, runs many seeds.
@@ -25,12 +26,16 @@
 mod auto;
 mod clients;
 mod faults;
+mod growth;
+mod lasting;
 mod late_writes;
 mod leader_exit;
 mod leader_transfer;
 mod leases;
+mod link_graphs;
 mod machine;
 mod multi_key;
+mod needed_snapshot;
 mod net;
 mod operator;
 mod plan;
@@ -39,9 +44,11 @@ mod priorities;
 mod random;
 mod reads;
 mod recorder;
+mod renewals;
 mod schedule;
 mod slow;
 mod slow_minority;
+mod stalls;
 mod trace;
 mod v2_keys;
 mod watchers;
@@ -140,16 +147,6 @@ fn seeds_hold() {
             reports.len(),
             describe_failure(first)
         );
-    }
-}
-
-/// In these seeds, one of two voters is removed, and the two lose contact before raft's membership has changed. The
-/// removed one must still be there to vote when the network heals.
-#[test]
-fn a_removed_voter_waits_for_the_only_other_one() {
-    for seed in [543, 1009] {
-        let report = run(seed, false);
-        assert!(report.failure.is_none(), "{}", describe_failure(&report));
     }
 }
 

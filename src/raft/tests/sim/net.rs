@@ -42,6 +42,9 @@ use tokio::time::{Instant, sleep};
 /// A peer that does not respond for this long counts as disconnected: two election timeouts, but at least a second.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// TCP's shortest retransmission timeout on Linux.
+const RETRANSMISSION_MS: u64 = 200;
+
 /// All links of a simulation.
 pub struct Net {
     state: Mutex<State>,
@@ -79,6 +82,10 @@ struct Route {
     rejects: bool,
     /// Additional delay, at most this many milliseconds.
     slow_ms: u64,
+    /// The share of the messages that wait for a retransmission.
+    loss_percent: u64,
+    /// As with a wrong MTU.
+    loses_large_packets: bool,
 }
 
 /// A member that accepts connections.
@@ -149,6 +156,19 @@ impl Net {
         self.state.lock().ways.entry((from, to)).or_default().slow_ms = slow_ms;
     }
 
+    pub fn lose_packets(&self, from: u64, to: u64, loss_percent: u64) {
+        self.state.lock().ways.entry((from, to)).or_default().loss_percent = loss_percent;
+    }
+
+    pub fn lose_large_packets(&self, from: u64, to: u64) {
+        self.state
+            .lock()
+            .ways
+            .entry((from, to))
+            .or_default()
+            .loses_large_packets = true;
+    }
+
     pub fn set_far(&self, far_ms: u64) {
         self.state.lock().far_ms = far_ms;
     }
@@ -195,9 +215,11 @@ impl Net {
     }
 
     fn latency(&self, from: u64, to: u64) -> Duration {
-        let slow = self.route(from, to).slow_ms;
+        let route = self.route(from, to);
         let far = self.state.lock().far_ms;
-        Duration::from_millis(far) + self.random.millis(0..3 + slow)
+        let is_lost = route.loss_percent > 0 && self.random.chance(route.loss_percent);
+        let retransmission = if is_lost { RETRANSMISSION_MS } else { 0 };
+        Duration::from_millis(far + retransmission) + self.random.millis(0..3 + route.slow_ms)
     }
 
     fn resets(&self, from: u64, to: u64) -> Arc<Notify> {

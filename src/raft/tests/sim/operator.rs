@@ -95,7 +95,7 @@ pub async fn reconfigure(world: Arc<World>) {
     }
 }
 
-async fn add(world: &Arc<World>, id: u64, is_learner: bool, known: BTreeSet<u64>) {
+pub async fn add(world: &Arc<World>, id: u64, is_learner: bool, known: BTreeSet<u64>) {
     let random = &world.faults;
     let add = Command::MemberAdd(MemberAdd {
         id,
@@ -119,7 +119,7 @@ async fn add(world: &Arc<World>, id: u64, is_learner: bool, known: BTreeSet<u64>
     }
 }
 
-async fn promote(world: &Arc<World>, id: u64) {
+pub async fn promote(world: &Arc<World>, id: u64) {
     let in_sync = world
         .call(world.some_member(), REQUEST_TIMEOUT, move |_, node| async move {
             node.is_in_sync(id).await

@@ -5,6 +5,7 @@ use crate::random::SeededRng;
 
 #[derive(Debug)]
 pub struct Plan {
+    pub course: Course,
     pub members: u64,
     pub clients: usize,
     pub keys: u64,
@@ -44,6 +45,19 @@ pub struct Plan {
     pub priorities: Vec<u32>,
     /// The most that a leader may have appended and not synced.
     pub unsynced_bytes: usize,
+    /// The most entries that a follower queues for apply.
+    pub apply_window: u64,
+}
+
+/// What happens while the clients run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Course {
+    /// Faults come and go, and an operator is at work.
+    PassingFaults,
+    /// A few faults begin together and last. A connected majority must serve meanwhile.
+    LastingFaults,
+    /// One member grows to three, and then meets lasting faults.
+    Growth,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,6 +84,7 @@ pub struct Faults {
     pub slow_links: bool,
     pub slow_disks: bool,
     pub hangs: bool,
+    pub slow_apply: bool,
     pub fails: bool,
     pub drift: bool,
 }
@@ -86,6 +101,7 @@ impl Plan {
         let some = |percent| random.chance(percent);
         let reconfigures = some(30);
         let mut plan = Self {
+            course: Course::PassingFaults,
             quiet: some(4),
             watchers: random.below(4) as usize,
             leases: random.below(3) as i64,
@@ -97,12 +113,17 @@ impl Plan {
             members,
             clients: 2 + random.below(4) as usize,
             keys: 1 + random.below(4),
-            multi_key: 0,
-            v2: 0,
-            slow: None,
-            priorities: Vec::new(),
-            unsynced_bytes: 1 << 20,
-            schedules: false,
+            multi_key: random.below(3) as usize,
+            v2: if some(25) { 3 } else { 0 },
+            slow: some(12).then(|| Slow {
+                links: random.below(201),
+                syncs: random.below(1001),
+                one: some(33),
+            }),
+            priorities: if some(35) { vec![0, 2, 3] } else { Vec::new() },
+            unsynced_bytes: if some(30) { 1 << 10 } else { 1 << 20 },
+            apply_window: if some(50) { 32 } else { 4096 },
+            schedules: some(40),
             life_ms: 3000,
             think_ms: 10 << random.below(4),
             faults_ms: 3000 + random.below(5000),
@@ -119,27 +140,16 @@ impl Plan {
                 cuts: some(60),
                 one_way: some(50),
                 resets: some(50),
-                rejects: false,
+                rejects: some(40),
                 slow_links: some(30),
                 slow_disks: some(30),
                 hangs: some(30),
+                slow_apply: some(30),
                 fails: some(20),
                 drift: some(50),
             },
         };
-        // Derived from other values and not drawn, because another draw would change the run of every seed.
-        plan.multi_key = (plan.faults_ms % 3) as usize;
-        plan.v2 = if plan.faults_ms % 4 == 1 { 3 } else { 0 };
-        let drawn_ms = plan.faults_ms;
-        plan.schedules = drawn_ms % 5 < 2;
-        plan.faults.rejects = drawn_ms % 7 < 3;
-        if drawn_ms % 11 < 4 {
-            plan.priorities = vec![0, 2, 3];
-        }
-        if drawn_ms % 13 < 4 {
-            plan.unsynced_bytes = 1 << 10;
-        }
-        if drawn_ms.is_multiple_of(5) {
+        if plan.schedules && some(50) {
             // Only scheduled faults. Few clients make a run cheap, so it can have many episodes.
             plan.faults = Faults::default();
             plan.clients = plan.clients.min(2);
@@ -148,18 +158,46 @@ impl Plan {
             plan.v2 = 0;
             plan.faults_ms *= 3;
         }
-        let number = drawn_ms / 8;
-        plan.slow = drawn_ms.is_multiple_of(8).then_some(Slow {
-            links: number % 201,
-            syncs: number * 7 % 1001,
-            one: number.is_multiple_of(3),
-        });
-        plan.settle();
         plan
+    }
+
+    /// Gives some plans of the search another course than passing faults.
+    pub fn draw_course(&mut self, random: &SeededRng) {
+        self.course = match random.below(20) {
+            0 => Course::Growth,
+            1..5 => Course::LastingFaults,
+            _ => Course::PassingFaults,
+        };
+        if self.course == Course::LastingFaults {
+            self.members = 3 + random.below(3);
+        }
+    }
+
+    /// Leaves out all faults, and gives the members the server's limits.
+    pub fn calm(&mut self) {
+        self.quiet = false;
+        self.slow = None;
+        self.schedules = false;
+        self.faults = Faults::default();
+        self.duplicates = 0;
+        self.snapshots_cut = 0;
+        self.snapshot_count = 10_000;
+        self.catchup_entries = 5_000;
+        self.unsynced_bytes = 1 << 20;
     }
 
     /// Adjusts values that depend on others.
     pub fn settle(&mut self) {
+        if self.course != Course::PassingFaults {
+            self.calm();
+            // These runs are long, and have further clients at every member.
+            self.think_ms = self.think_ms.max(40);
+            self.multi_key = 0;
+            self.v2 = 0;
+        }
+        if self.course == Course::Growth {
+            self.members = 1;
+        }
         if self.slow.is_some() {
             // The checks of how late a lease may expire assume quick elections.
             self.leases = 0;

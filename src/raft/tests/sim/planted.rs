@@ -1,7 +1,7 @@
 //! Plants one bug at a time and checks that the simulation finds each with a few seeds. The plans are changed so that
 //! the bug is likely to have an effect. Bugs that need a scenario of their own are tested in [`crate::reads`].
 
-use crate::plan::{Faults, Plan};
+use crate::plan::{Course, Faults, Plan};
 use crate::random::SeededRng;
 use crate::world::{run, run_changed};
 use quorate_store::planted_bugs::{Bug, plant};
@@ -29,7 +29,26 @@ const BUGS: &[(Bug, PlanTweak, u64)] = &[
     (Bug::RemovedCutOff, members, 30),
     (Bug::RangeCutShort, multi_key, 10),
     (Bug::OldBatchTaken, given_up, 100),
+    (Bug::HeartbeatsWithoutQuorum, lasting_of_five, 100),
+    (Bug::LogWaitsForApply, lasting_of_three, 100),
+    (Bug::CaughtUpByEntries, growth, 20),
+    (Bug::ReadIgnoresLearner, growth, 20),
 ];
+
+fn lasting_of_five(plan: &mut Plan) {
+    plan.course = Course::LastingFaults;
+    plan.members = 5;
+}
+
+fn lasting_of_three(plan: &mut Plan) {
+    plan.course = Course::LastingFaults;
+    plan.members = 3;
+    plan.apply_window = 32;
+}
+
+fn growth(plan: &mut Plan) {
+    plan.course = Course::Growth;
+}
 
 fn quiet(plan: &mut Plan) {
     plan.quiet = true;

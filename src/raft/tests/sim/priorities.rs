@@ -2,6 +2,7 @@
 
 use crate::clients::CallResult;
 use crate::faults::set_disk_speed;
+use crate::lasting::{Fault, check_progress};
 use crate::leader_transfer::{settled, without_faults};
 use crate::machine::{Crash, ELECTION, FAST_DISK, HANGING_DISK};
 use crate::plan::Plan;
@@ -24,12 +25,7 @@ const RETURN_TIME: Duration = ELECTION.saturating_mul(10);
 
 fn two_sites(plan: &mut Plan) {
     without_faults(plan);
-    plan.quiet = false;
-    plan.slow = None;
-    plan.snapshots_cut = 0;
-    plan.snapshot_count = 10_000;
-    plan.catchup_entries = 5_000;
-    plan.unsynced_bytes = 1 << 20;
+    plan.calm();
     plan.priorities = vec![2, 1, 0];
 }
 
@@ -129,5 +125,19 @@ fn a_member_in_a_crash_loop_gets_no_leadership() {
             world.crash(MAIN, Crash::Kill);
             sleep(ELECTION).await;
         }
+    });
+}
+
+#[test]
+fn the_third_member_leads_while_the_link_between_the_main_sites_is_cut() {
+    in_world(0, false, two_sites, async |world| {
+        start(&world).await;
+        let served = check_progress(&world, &[Fault::Cut(MAIN, SECOND)]).await;
+        assert_eq!(served, Ok([MAIN, SECOND, THIRD].into()));
+        let (_, elections) = write_for(&world, 4 * RETURN_TIME).await;
+        assert_eq!((world.leader(), elections), (Some(THIRD), 0));
+        world.env.net.heal();
+        write_for(&world, RETURN_TIME).await;
+        assert_eq!(world.leader(), Some(MAIN));
     });
 }

@@ -1,9 +1,14 @@
-//! Measures what a linearizable read costs without faults.
+//! Measures what a linearizable read costs without faults, and scripts the cases in which one could be stale.
 
 use crate::clients::CallResult;
-use crate::leader_transfer::{settled, without_faults};
-use crate::machine::ELECTION;
+use crate::faults::set_disk_speed;
+use crate::leader_transfer::{calm, led_by_first, settled, without_faults};
+use crate::machine::{DiskSpeed, ELECTION, FAST_DISK};
+use crate::operator::add;
+use crate::plan::Plan;
+use crate::slow::put;
 use crate::world::{World, in_world};
+use futures_util::future::join_all;
 use quorate_raft::Node;
 use quorate_store::command::Command;
 use quorate_store::planted_bugs::{Bug, plant};
@@ -11,7 +16,7 @@ use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const READS: u64 = 100;
 
@@ -50,6 +55,25 @@ fn a_read_costs_one_round_trip() {
             assert_eq!(read_indexes, READS, "seed {seed}");
         }
     }
+}
+
+/// A distant follower of five needs two round trips: its own to the leader, and the leader's to a quorum.
+#[test]
+fn a_read_does_not_wait_for_the_round_trips_of_earlier_reads() {
+    const ONE_WAY_MS: u64 = 40;
+    in_world(0, false, calm(5), async |world| {
+        led_by_first(&world).await;
+        world.env.net.set_far(ONE_WAY_MS);
+        let read = async |number: u64| {
+            sleep(Duration::from_millis(7 * number)).await;
+            let begun = Instant::now();
+            let pass = |_, node: Arc<Node>| async move { node.barrier().pass().await.unwrap() };
+            world.call(2 + number % 2, 4 * ELECTION, pass).await;
+            begun.elapsed()
+        };
+        let longest = join_all((0..READS).map(read)).await.into_iter().max().unwrap();
+        assert!(longest < Duration::from_millis(5 * ONE_WAY_MS), "{longest:?}");
+    });
 }
 
 /// Reads through a leader that was paused while another member was elected and accepted a write. The old leader cannot
@@ -106,4 +130,41 @@ fn a_deposed_leader_serves_no_stale_read() {
         stale_reads(Some(Bug::OtherVoteCounted)) > 0,
         "the planted bug is not found"
     );
+}
+
+/// Writes through a member without a vote, and then reads through the only voter, which applies later.
+async fn is_read_after_a_learners_write_stale(world: Arc<World>) -> bool {
+    settled(&world).await;
+    add(&world, 2, true, [1, 2].into()).await;
+    world.start(2);
+    put(&world, 2).await;
+    sleep(ELECTION).await;
+    let slow_apply = DiskSpeed {
+        apply_ms: 100,
+        ..FAST_DISK
+    };
+    set_disk_speed(&world, 1, slow_apply);
+    put(&world, 2).await;
+    let written = world.env.recorder.newest();
+    let get = RangeRequest {
+        key: "key".into(),
+        ..Default::default()
+    };
+    let CallResult::Done((read, _)) = world.range(1, ELECTION, get).await else {
+        panic!("the only voter serves no read");
+    };
+    read < written
+}
+
+#[test]
+fn the_only_voter_reads_what_a_learner_has_acknowledged() {
+    let alone = |plan: &mut Plan| {
+        without_faults(plan);
+        plan.members = 1;
+    };
+    let is_stale = || in_world(0, false, alone, is_read_after_a_learners_write_stale);
+    assert!(!is_stale());
+    plant(Some(Bug::ReadIgnoresLearner));
+    assert!(is_stale(), "the planted bug is not found");
+    plant(None);
 }

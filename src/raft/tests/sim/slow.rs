@@ -1,6 +1,7 @@
 //! Clusters with long round trips, slow syncs, or a member that cannot keep up with the writes.
 
 use crate::clients::CallResult;
+use crate::leader_transfer::settled;
 use crate::machine::Crash;
 use crate::plan::{Faults, Plan, Slow};
 use crate::world::{World, in_world};
@@ -19,6 +20,7 @@ fn without_faults(slow: Slow) -> impl FnOnce(&mut Plan) {
         plan.snapshots_cut = 0;
         plan.priorities.clear();
         plan.unsynced_bytes = 1 << 20;
+        plan.apply_window = 4096;
         plan.snapshot_count = 20;
         plan.catchup_entries = 10;
         plan.slow = Some(slow);
@@ -87,7 +89,32 @@ fn members_elect_and_write_whatever_links_and_disks_take() {
     }
 }
 
-/// A new leader knows from the votes which entries its followers have. Otherwise it would need a round trip for each
+/// Five trips: the leader's first append, the forwarded batch, its append, the acknowledgement, and the commit.
+#[test]
+fn a_new_leader_accepts_the_first_batch_of_a_follower() {
+    let slow = Slow {
+        links: 100,
+        ..Slow::default()
+    };
+    for seed in 0..10 {
+        in_world(seed, false, without_faults(slow), async |world| {
+            world.slow_down();
+            let old = settled(&world).await;
+            world.crash(old, Crash::Power);
+            let new = loop {
+                match world.leader() {
+                    Some(leader) => break leader,
+                    None => sleep(Duration::from_millis(1)).await,
+                }
+            };
+            let follower = (1..=3).find(|id| ![old, new].contains(id)).unwrap();
+            let took = put(&world, follower).await;
+            assert!(took < Duration::from_millis(6 * slow.links), "seed {seed}: {took:?}");
+        });
+    }
+}
+
+/// A follower's conflict tells a new leader which entries it has. Otherwise the leader would need a round trip for each
 /// half of the log to find out.
 #[test]
 fn a_long_log_does_not_hold_up_the_next_leader() {

@@ -2,16 +2,15 @@
 
 use crate::clients::CallResult;
 use crate::faults::set_disk_speed;
-use crate::leader_transfer::{settled, without_faults};
+use crate::leader_transfer::{calm, settled};
 use crate::machine::{Crash, DiskSpeed, ELECTION, FAST_DISK, HANGING_DISK};
-use crate::plan::Plan;
 use crate::slow::put;
 use crate::world::{World, in_world};
 use quorate_store::command::Command;
 use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const SLOW_DISK: DiskSpeed = DiskSpeed {
     sync_ms: 400,
@@ -23,18 +22,6 @@ const SLOW_DISK: DiskSpeed = DiskSpeed {
 const HEALTHY_MAX: Duration = Duration::from_millis(20);
 
 const UNSYNCED_BYTES: usize = 1 << 20;
-
-fn of(members: u64) -> impl FnOnce(&mut Plan) {
-    move |plan| {
-        without_faults(plan);
-        plan.members = members;
-        plan.quiet = false;
-        plan.slow = None;
-        plan.snapshot_count = 10_000;
-        plan.catchup_entries = 5_000;
-        plan.unsynced_bytes = UNSYNCED_BYTES;
-    }
-}
 
 /// The longest write or read through any of `members`, of all that they get one after the other within `period`.
 async fn longest_request(world: &Arc<World>, members: &[u64], period: Duration) -> Duration {
@@ -66,7 +53,7 @@ fn minority(world: &World, leader: u64, has_leader: bool) -> Vec<u64> {
 fn clients_of_a_slow_or_hanging_minority_do_not_wait() {
     for (members, has_leader) in [(3, false), (3, true), (5, false), (5, true)] {
         for disk_speed in [SLOW_DISK, HANGING_DISK] {
-            let longest = in_world(0, false, of(members), async |world| {
+            let longest = in_world(0, false, calm(members), async |world| {
                 let slow = minority(&world, settled(&world).await, has_leader);
                 slow.iter()
                     .for_each(|member| set_disk_speed(&world, *member, disk_speed));
@@ -86,7 +73,7 @@ fn a_member_that_has_applied_more_than_it_has_synced_survives_a_power_loss() {
         ..FAST_DISK
     };
     for seed in 0..6 {
-        in_world(seed, false, of(3), async |world| {
+        in_world(seed, false, calm(3), async |world| {
             let member = minority(&world, settled(&world).await, seed % 2 == 0)[0];
             let store = || world.serving(member).unwrap().0.store.clone();
             let synced = store().applied_index();
@@ -130,21 +117,21 @@ async fn flood(world: Arc<World>, hangs_leader: bool) -> (usize, Duration) {
 
 #[test]
 fn a_follower_whose_disk_hangs_holds_one_window_of_entries() {
-    let (unsynced, longest) = in_world(0, false, of(3), |world| flood(world, false));
+    let (unsynced, longest) = in_world(0, false, calm(3), |world| flood(world, false));
     assert!((15 << 20..17 << 20).contains(&unsynced), "{unsynced}");
     assert!(longest <= HEALTHY_MAX, "{longest:?}");
 }
 
 #[test]
 fn a_leader_whose_disk_hangs_hands_over_when_its_memory_is_used_up() {
-    let (unsynced, longest) = in_world(0, false, of(3), |world| flood(world, true));
+    let (unsynced, longest) = in_world(0, false, calm(3), |world| flood(world, true));
     assert!((UNSYNCED_BYTES..2 * UNSYNCED_BYTES).contains(&unsynced), "{unsynced}");
     assert!(longest < ELECTION, "{longest:?}");
 }
 
 #[test]
 fn a_leader_whose_disk_hangs_for_long_hands_over() {
-    in_world(0, false, of(3), async |world| {
+    in_world(0, false, calm(3), async |world| {
         let leader = settled(&world).await;
         set_disk_speed(&world, leader, HANGING_DISK);
         let longest = longest_request(&world, &[1 + leader % 3], 8 * ELECTION).await;
@@ -153,5 +140,25 @@ fn a_leader_whose_disk_hangs_for_long_hands_over() {
         set_disk_speed(&world, leader, FAST_DISK);
         sleep(ELECTION).await;
         assert!(put(&world, leader).await <= HEALTHY_MAX);
+    });
+}
+
+/// No other member could be elected, and reads need no disk.
+#[test]
+fn a_leader_stays_when_all_disks_hang() {
+    in_world(0, false, calm(3), async |world| {
+        let leader = settled(&world).await;
+        (1..=3).for_each(|member| set_disk_speed(&world, member, HANGING_DISK));
+        assert!(timeout(12 * ELECTION, put(&world, leader)).await.is_err());
+        for member in 1..=3 {
+            let get = RangeRequest {
+                key: "key".into(),
+                ..Default::default()
+            };
+            assert!(matches!(
+                world.range(member, HEALTHY_MAX, get).await,
+                CallResult::Done(_)
+            ));
+        }
     });
 }

@@ -7,11 +7,11 @@ use crate::late_writes::Calls;
 use crate::leases::{Lease, SLACK};
 use crate::machine::{Crash, DiskSpeed, ELECTION, Environment, ExitReason, FAST_DISK, Instance, Machine};
 use crate::net::Net;
-use crate::plan::Plan;
+use crate::plan::{Course, Plan};
 use crate::random::SeededRng;
 use crate::recorder::Recorder;
 use crate::trace::Trace;
-use crate::{faults, leases, multi_key, operator, schedule, v2_keys, watchers};
+use crate::{faults, growth, lasting, leases, multi_key, operator, schedule, v2_keys, watchers};
 use parking_lot::Mutex;
 use quorate_kit::check::{self, History, Watcher};
 use quorate_raft::Node;
@@ -132,7 +132,7 @@ pub fn in_world<T, L: Future<Output = T>>(
 }
 
 pub fn run(seed: u64, print: bool) -> Report {
-    run_changed(seed, print, |_| {})
+    run_changed(seed, print, |plan| plan.draw_course(&SeededRng::new(!seed)))
 }
 
 impl World {
@@ -163,6 +163,7 @@ impl World {
             catchup_entries: plan.catchup_entries,
             proposal_ttl: Duration::from_millis(plan.life_ms),
             unsynced_bytes: plan.unsynced_bytes,
+            apply_window: plan.apply_window,
         });
         let founders: BTreeSet<u64> = (1..=plan.members).collect();
         let machine = |id: &u64| {
@@ -225,9 +226,9 @@ impl World {
             watching.push(tokio::spawn(watchers::run(self.clone(), number)));
         }
         let terms = self.env.leaders.lock().len();
-        let trouble = self.inject_faults();
-        sleep(Duration::from_millis(self.plan.faults_ms)).await;
-        trouble.iter().for_each(JoinHandle::abort);
+        if let Err(what) = self.take_course().await {
+            self.env.trace.fail(what);
+        }
         self.heal();
         let verdict = self.end(users, watching).await;
         let later = self.env.leaders.lock().len() - terms;
@@ -256,6 +257,22 @@ impl World {
                 sync_ms: slow.syncs,
                 ..FAST_DISK
             });
+        }
+    }
+
+    async fn take_course(self: &Arc<Self>) -> Result<(), String> {
+        match self.plan.course {
+            Course::PassingFaults => {
+                let trouble = self.inject_faults();
+                sleep(Duration::from_millis(self.plan.faults_ms)).await;
+                trouble.iter().for_each(JoinHandle::abort);
+                Ok(())
+            }
+            Course::LastingFaults => lasting::run(self).await,
+            Course::Growth => {
+                growth::run(self).await?;
+                lasting::run(self).await
+            }
         }
     }
 
@@ -386,7 +403,7 @@ impl World {
     }
 
     /// Ends the processes that want to exit.
-    async fn reap_exited(self: Arc<Self>) {
+    pub async fn reap_exited(self: Arc<Self>) {
         loop {
             self.env.ending.notified().await;
             for machine in self.machines.lock().values_mut() {

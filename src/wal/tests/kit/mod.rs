@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 use quorate_wal::disk::{FaultyDisk, Tear};
 use quorate_wal::{Done, Entry, Error, LogPos, Options, Recovered, Stepper, Wal};
 
@@ -45,9 +46,15 @@ pub fn options() -> Options {
     }
 }
 
-/// Number of generated cases: the environment variable QUORATE_CASES, for longer runs, or else `usual`.
-pub fn cases(usual: u32) -> u32 {
-    std::env::var("QUORATE_CASES").map_or(usual, |cases| cases.parse().expect("QUORATE_CASES is a number"))
+/// The same `cases` in each run, unless `QUORATE_CASES` and `QUORATE_SEED` ask for others.
+pub fn generated(cases: u32) -> ProptestConfig {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
+    ProptestConfig {
+        cases: number("QUORATE_CASES").map_or(cases, |cases| cases.try_into().unwrap()),
+        rng_seed: RngSeed::Fixed(number("QUORATE_SEED").unwrap_or(0x51ed)),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 /// Makes a call and waits for its result.

@@ -1,6 +1,8 @@
 //! Tasks that replace the threads of the log, the store and the watch hub.
 
 use super::{DiskSpeed, Environment, Instance};
+use quorate_raft::Observer;
+use quorate_raft::peer::BoxFuture;
 use quorate_raft::runtime::watch as cell;
 use quorate_store::testing::{MemDisk, MemLocation};
 use quorate_store::{Store, watch};
@@ -9,6 +11,23 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+
+/// Delays apply by the member's [`DiskSpeed`].
+pub struct ApplySpeed(pub cell::Receiver<DiskSpeed>);
+
+impl Observer for ApplySpeed {
+    fn apply_delay(&self) -> Option<BoxFuture<()>> {
+        let now = *self.0.borrow();
+        if now.apply_ms == 0 && !now.apply_hangs {
+            return None;
+        }
+        let mut disk_speed = self.0.clone();
+        Some(Box::pin(async move {
+            sleep(Duration::from_millis(now.apply_ms)).await;
+            let _ = disk_speed.wait_for(|disk_speed| !disk_speed.apply_hangs).await;
+        }))
+    }
+}
 
 pub async fn drive_log(
     instance: Arc<Instance>,
@@ -19,8 +38,8 @@ pub async fn drive_log(
     loop {
         work.notified().await;
         loop {
-            let sync_ms = disk_speed.borrow_and_update().sync_ms;
-            sleep(env.random.millis(0..sync_ms + 1)).await;
+            let speed = *disk_speed.borrow_and_update();
+            sleep(env.random.millis(speed.sync_min_ms..speed.sync_ms + 1)).await;
             if disk_speed.wait_for(|disk_speed| !disk_speed.log_hangs).await.is_err() {
                 return;
             }

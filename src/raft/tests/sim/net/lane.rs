@@ -159,7 +159,7 @@ impl Lane {
                     number += 1;
                     waiting.insert(number, reply);
                     self.net.report_request(&request, Parties { caller: from, peer: to });
-                    connection.requests.send((number, request));
+                    connection.requests.send_sized(request.encoded_len(), (number, request));
                 }
                 response = connection.responses.next() => {
                     let Some((number, response)) = response else { break Closed::Disconnected };

@@ -1,11 +1,13 @@
 //! One direction of a connection.
 
-use super::{Channel, Net};
+use super::{Channel, Net, PEER_TIMEOUT};
 use quorate_raft::runtime::watch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
+
+const PACKET_BYTES: usize = 1400;
 
 pub fn pipe<T>(net: &Arc<Net>, channel: Channel) -> (Sender<T>, Receiver<T>) {
     let (tx, rx) = mpsc::unbounded_channel();
@@ -31,7 +33,7 @@ pub fn pipe<T>(net: &Arc<Net>, channel: Channel) -> (Sender<T>, Receiver<T>) {
 pub struct Sender<T> {
     net: Arc<Net>,
     channel: Channel,
-    tx: mpsc::UnboundedSender<(Instant, T)>,
+    tx: mpsc::UnboundedSender<(Instant, Option<T>)>,
     last: Instant,
     cut: Arc<AtomicBool>,
 }
@@ -42,7 +44,16 @@ impl<T> Sender<T> {
         self.last = self
             .last
             .max(Instant::now() + self.net.latency(self.channel.from, self.channel.to));
-        let _ = self.tx.send((self.last, what));
+        let _ = self.tx.send((self.last, Some(what)));
+    }
+
+    /// A message that is too large for the route blocks the later ones, until the connection times out.
+    pub fn send_sized(&mut self, bytes: usize, what: T) {
+        if bytes <= PACKET_BYTES || !self.net.route(self.channel.from, self.channel.to).loses_large_packets {
+            return self.send(what);
+        }
+        self.last = self.last.max(Instant::now() + PEER_TIMEOUT);
+        let _ = self.tx.send((self.last, None));
     }
 
     /// Discards all messages that are still on their way.
@@ -54,8 +65,8 @@ impl<T> Sender<T> {
 pub struct Receiver<T> {
     net: Arc<Net>,
     channel: Channel,
-    rx: mpsc::UnboundedReceiver<(Instant, T)>,
-    front: Option<(Instant, T)>,
+    rx: mpsc::UnboundedReceiver<(Instant, Option<T>)>,
+    front: Option<(Instant, Option<T>)>,
     cut: Arc<AtomicBool>,
     changed: watch::Receiver<u64>,
 }
@@ -79,7 +90,7 @@ impl<T> Receiver<T> {
             if *at > Instant::now() {
                 sleep_until(*at).await;
             } else if self.net.pass_hold(self.channel) {
-                return self.front.take().map(|(_, what)| what);
+                return self.front.take().and_then(|(_, what)| what);
             } else {
                 let _ = self.changed.changed().await;
             }

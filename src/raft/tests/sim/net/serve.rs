@@ -37,7 +37,7 @@ pub async fn serve(
             Some((number, response)) = working.next(), if !working.is_empty() => {
                 let ends = matches!(&response, Response::Refused(refused)
                     if !matches!(refused.reason(), Reason::NotReady | Reason::Malformed));
-                responses.send((number, response));
+                responses.send_sized(response.encoded_len(), (number, response));
                 if ends {
                     return;
                 }

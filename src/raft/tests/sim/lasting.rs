@@ -1,0 +1,466 @@
+//! Faults that last, and the progress meanwhile: if a majority is mutually connected and has working disks, its clients
+//! succeed within five election timeouts.
+
+use crate::clients::CallResult;
+use crate::faults::set_disk_speed;
+use crate::leader_transfer::{calm, led_by_first};
+use crate::machine::{Crash, DiskSpeed, ELECTION, FAST_DISK, HANGING_DISK};
+use crate::needed_snapshot::short_log;
+use crate::net::{Channel, LANES};
+use crate::plan::Plan;
+use crate::world::{World, in_world};
+use futures_util::future::join_all;
+use quorate_raft::Node;
+use quorate_store::command::Command;
+use quorate_store::planted_bugs::{Bug, plant};
+use quorate_types::MemberId;
+use quorate_types::proto::etcdserverpb::PutRequest;
+use quorate_types::proto::quorate::MemberRemove;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The longest wait of a client that counts as served, in election timeouts.
+const WAIT_ELECTIONS: u32 = 5;
+
+/// How long the faults last. Within this time, a leader without a quorum falls silent and speaks again.
+const LASTING_ELECTIONS: u32 = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Cut(u64, u64),
+    /// The packets from the first member to the second are lost.
+    OneWay(u64, u64),
+    /// The second member refuses the connections of the first, but can connect to it.
+    Rejected(u64, u64),
+    Down(u64),
+    DiskHangs(u64),
+    /// Its clients wait, but its log counts for the quorum.
+    ApplyHangs(u64),
+    /// The same, because it applies fewer entries than are written.
+    SlowApply(u64),
+}
+
+impl Fault {
+    pub fn inject(self, world: &World) {
+        world.env.trace.note(format_args!("lasting fault: {self:?}"));
+        let net = &world.env.net;
+        let hanging_apply = DiskSpeed {
+            apply_hangs: true,
+            ..FAST_DISK
+        };
+        let slow_apply = DiskSpeed {
+            apply_ms: 100,
+            ..FAST_DISK
+        };
+        match self {
+            Self::Cut(one, other) => {
+                net.cut(one, other, true);
+                net.cut(other, one, true);
+            }
+            Self::OneWay(from, to) => net.cut(from, to, true),
+            Self::Rejected(from, to) => net.reject(from, to, true),
+            Self::Down(member) => world.crash(member, Crash::Power),
+            Self::DiskHangs(member) => set_disk_speed(world, member, HANGING_DISK),
+            Self::ApplyHangs(member) => set_disk_speed(world, member, hanging_apply),
+            Self::SlowApply(member) => set_disk_speed(world, member, slow_apply),
+        }
+    }
+
+    /// Whether these members are not all connected with working logs.
+    fn breaks(self, members: &BTreeSet<u64>) -> bool {
+        match self {
+            Self::Cut(one, other) | Self::OneWay(one, other) | Self::Rejected(one, other) => {
+                members.contains(&one) && members.contains(&other)
+            }
+            Self::Down(member) | Self::DiskHangs(member) => members.contains(&member),
+            Self::ApplyHangs(_) | Self::SlowApply(_) => false,
+        }
+    }
+}
+
+/// The smallest majorities of the members from 1 to `size` that the faults leave whole.
+pub fn connected_majorities(size: u64, faults: &[Fault]) -> Vec<BTreeSet<u64>> {
+    let majorities = (0..1u64 << size).filter(|bits| u64::from(bits.count_ones()) == size / 2 + 1);
+    let members = |bits: u64| (1..=size).filter(|id| bits >> (id - 1) & 1 == 1).collect();
+    let is_whole = |members: &BTreeSet<u64>| !faults.iter().any(|fault| fault.breaks(members));
+    majorities.map(members).filter(is_whole).collect()
+}
+
+/// Draws faults that leave a connected majority, and checks the progress.
+pub async fn run(world: &Arc<World>) -> Result<(), String> {
+    // A link that has just come up counts as recovering, and moves no leadership.
+    sleep(6 * ELECTION).await;
+    let size = world.whole().len() as u64;
+    let random = &world.faults;
+    let mut faults = Vec::new();
+    for _ in 0..=random.below(size + 1) {
+        let any = 1 + random.below(size);
+        let one = world.leader().filter(|_| random.chance(50)).unwrap_or(any);
+        let other = 1 + (one + random.below(size - 1)) % size;
+        faults.push(match random.below(12) {
+            0..3 => Fault::Cut(one, other),
+            3 => Fault::OneWay(one, other),
+            4 => Fault::OneWay(other, one),
+            5 => Fault::Rejected(other, one),
+            6..8 => Fault::Down(any),
+            8 => Fault::DiskHangs(any),
+            9 => Fault::SlowApply(any),
+            _ => Fault::ApplyHangs(any),
+        });
+        if connected_majorities(size, &faults).is_empty() {
+            faults.pop();
+        }
+    }
+    check_progress(world, &faults).await.map(drop)
+}
+
+/// Injects the faults, and returns the members whose clients are served. They must include a connected majority if there
+/// is one. They need not include all, because the only member that reaches all may be unable to lead.
+pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
+    let members = world.whole();
+    faults.iter().for_each(|fault| fault.inject(world));
+    let period = world.env.election * LASTING_ELECTIONS;
+    let waits = join_all(members.iter().map(|member| longest_wait(world, *member, period))).await;
+    let in_time = members
+        .iter()
+        .zip(&waits)
+        .filter(|(_, wait)| **wait <= world.env.election * WAIT_ELECTIONS);
+    let served: BTreeSet<u64> = in_time.map(|(member, _)| *member).collect();
+    let is_excused = |id: u64| faults.contains(&Fault::ApplyHangs(id)) || faults.contains(&Fault::SlowApply(id));
+    let is_served = |majority: &BTreeSet<u64>| majority.iter().all(|id| served.contains(id) || is_excused(*id));
+    let majorities = connected_majorities(members.len() as u64, faults);
+    if majorities.is_empty() || majorities.iter().any(is_served) {
+        return Ok(served);
+    }
+    Err(format!(
+        "no connected majority serves during {faults:?}; the clients waited {waits:?}"
+    ))
+}
+
+/// The longest time within `period` that a client of `member` needs for a write, a read and a renewal.
+pub async fn longest_wait(world: &Arc<World>, member: u64, period: Duration) -> Duration {
+    let end = Instant::now() + period;
+    let mut longest = Duration::ZERO;
+    while Instant::now() < end {
+        let begun = Instant::now();
+        let succeeded = async { while !try_requests(world, member).await {} };
+        let _ = timeout_at(end, succeeded).await;
+        longest = longest.max(begun.elapsed());
+        sleep(Duration::from_millis(100)).await;
+    }
+    longest
+}
+
+async fn try_requests(world: &World, member: u64) -> bool {
+    let requests = move |_, node: Arc<Node>| async move {
+        let put = Command::Put(PutRequest {
+            key: format!("progress/{member}").into(),
+            ..Default::default()
+        });
+        // Only a leader that keeps the deadlines can say that a lease does not exist.
+        node.propose(&put).await.is_ok() && node.barrier().pass().await.is_ok() && node.renew(i64::MAX).await.is_ok()
+    };
+    let limit = world.env.election * WAIT_ELECTIONS;
+    matches!(world.call(member, limit, requests).await, CallResult::Done(true))
+}
+
+/// [`check_progress`] in a new cluster that member 1 leads.
+pub fn served_during(seed: u64, size: u64, faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
+    let plan = |plan: &mut Plan| {
+        calm(size)(plan);
+        plan.apply_window = 8;
+    };
+    in_world(seed, false, plan, async |world| {
+        led_by_first(&world).await;
+        let served = check_progress(&world, faults).await;
+        world.env.trace.failure().map_or(served, Err)
+    })
+}
+
+fn assert_served_unless_planted(bug: Bug, size: u64, faults: &[Fault], served: &[u64]) {
+    for seed in 0..3 {
+        assert_eq!(served_during(seed, size, faults), Ok(served.iter().copied().collect()));
+        plant(Some(bug));
+        assert!(served_during(seed, size, faults).is_err(), "{bug:?} is not found");
+        plant(None);
+    }
+}
+
+/// The leader's neighbour is down, and the link between the main sites fails.
+#[test]
+fn a_leader_without_a_quorum_lets_the_majority_elect_another() {
+    let faults = [Fault::Down(2), Fault::Cut(1, 3), Fault::Cut(1, 4)];
+    assert_served_unless_planted(Bug::HeartbeatsWithoutQuorum, 5, &faults, &[1, 3, 4, 5]);
+}
+
+#[test]
+fn the_log_of_a_follower_whose_store_hangs_counts_for_the_quorum() {
+    assert_served_unless_planted(Bug::LogWaitsForApply, 3, &[Fault::ApplyHangs(2), Fault::Down(3)], &[1]);
+}
+
+#[test]
+fn a_leader_whose_store_hangs_hands_over_and_counts_for_the_quorum() {
+    let faults = [Fault::ApplyHangs(1), Fault::Down(3)];
+    assert_eq!(served_during(0, 3, &faults), Ok([2].into()));
+}
+
+#[test]
+fn a_follower_queues_one_window_for_apply_and_catches_up_later() {
+    let plan = |plan: &mut Plan| {
+        calm(3)(plan);
+        plan.apply_window = 16;
+    };
+    in_world(0, false, plan, async |world| {
+        led_by_first(&world).await;
+        Fault::ApplyHangs(2).inject(&world);
+        longest_wait(&world, 1, 14 * ELECTION).await;
+        let status = |member| world.serving(member).unwrap().1.status();
+        assert!(status(1).committed > status(2).applied + 48);
+        assert!(
+            status(2).committed > status(2).applied + 48,
+            "monitoring sees the whole lag"
+        );
+        let queued = world.serving(2).unwrap().1.wal().committed().unwrap();
+        assert_eq!(queued.index, status(2).applied + 16);
+        set_disk_speed(&world, 2, FAST_DISK);
+        sleep(2 * ELECTION).await;
+        assert_eq!(status(2).applied, status(1).applied);
+    });
+}
+
+/// As with a wrong MTU: the heartbeats are small, and have a connection of their own.
+fn lose_entries(world: &World, leader: u64, followers: impl IntoIterator<Item = u64>) {
+    let [_, log_lane, _] = LANES;
+    for follower in followers {
+        let [entries, _] = Channel::pair(leader, follower, log_lane);
+        world.env.net.hold(entries);
+    }
+}
+
+async fn assert_served_after_request_timeout(world: &Arc<World>, member: u64) {
+    let limit = world.env.proposal_ttl + 4 * ELECTION;
+    assert!(longest_wait(world, member, 2 * limit).await < limit);
+}
+
+#[test]
+fn a_leader_whose_entries_reach_no_quorum_gives_way() {
+    for (size, down) in [(3, None), (4, None), (5, Some(Fault::Down(5)))] {
+        in_world(0, false, calm(size), async |world| {
+            led_by_first(&world).await;
+            down.inspect(|fault| fault.inject(&world));
+            lose_entries(&world, 1, [2, 3]);
+            assert_served_after_request_timeout(&world, 2).await;
+        });
+    }
+}
+
+/// Such a leader knows nothing about its followers' logs, not even that they need no snapshot.
+#[test]
+fn a_leader_whose_first_entry_does_not_arrive_gives_way() {
+    in_world(0, false, short_log, async |world| {
+        led_by_first(&world).await;
+        longest_wait(&world, 1, 20 * ELECTION).await;
+        assert!(world.serving(2).unwrap().1.wal().state().0.is_some(), "no purge");
+        lose_entries(&world, 2, [1, 3]);
+        let transfer = |_, node: Arc<Node>| async move { node.transfer(2, ELECTION).await };
+        world.call(1, 2 * ELECTION, transfer).await;
+        sleep(ELECTION).await;
+        assert_eq!((world.leader(), world.followed(2)), (Some(2), 3));
+        assert_served_after_request_timeout(&world, 3).await;
+    });
+}
+
+/// Members 1 and 2 share a site. Each gets the other's entries, so they have the longest logs and the highest priority.
+#[test]
+fn leadership_leaves_a_site_whose_entries_do_not_arrive_until_they_do() {
+    let plan = |plan: &mut Plan| {
+        calm(5)(plan);
+        plan.priorities = vec![3, 2];
+    };
+    for seed in 0..3 {
+        in_world(seed, false, plan, async |world| {
+            led_by_first(&world).await;
+            lose_entries(&world, 1, 3..=5);
+            lose_entries(&world, 2, 3..=5);
+            let limit = 2 * (world.env.proposal_ttl + 4 * ELECTION);
+            assert!(longest_wait(&world, 3, limit).await < limit - ELECTION, "seed {seed}");
+            assert!(longest_wait(&world, 3, 50 * ELECTION).await < ELECTION, "seed {seed}");
+            world.env.net.release_all();
+            sleep(40 * ELECTION).await;
+            assert_eq!(world.leader(), Some(1), "seed {seed}");
+        });
+    }
+}
+
+/// Like [`longest_wait`], for puts that need several packets.
+async fn longest_wait_of_large_puts(world: &Arc<World>, member: u64, period: Duration) -> Duration {
+    let put = |_, node: Arc<Node>| async move {
+        let put = Command::Put(PutRequest::new("large", vec![0; 4000], 0));
+        node.propose(&put).await.is_ok()
+    };
+    let end = Instant::now() + period;
+    let mut longest = Duration::ZERO;
+    while Instant::now() < end {
+        let begun = Instant::now();
+        let succeeded =
+            async { while !matches!(world.call(member, 5 * ELECTION, put).await, CallResult::Done(true)) {} };
+        let _ = timeout_at(end, succeeded).await;
+        longest = longest.max(begun.elapsed());
+        sleep(Duration::from_millis(100)).await;
+    }
+    longest
+}
+
+/// The leader's own entries are small, and arrive.
+#[test]
+fn a_leader_that_gets_no_large_batches_gives_way_until_it_does() {
+    for (size, is_one_way) in [(3, false), (3, true), (5, false), (5, true)] {
+        let plan = |plan: &mut Plan| {
+            calm(size)(plan);
+            plan.priorities = vec![3];
+        };
+        in_world(0, false, plan, async |world| {
+            led_by_first(&world).await;
+            for follower in 2..=size {
+                world.env.net.lose_large_packets(follower, 1);
+                if !is_one_way {
+                    world.env.net.lose_large_packets(1, follower);
+                }
+            }
+            let limit = world.env.proposal_ttl + Duration::from_secs(2) + 6 * ELECTION;
+            let (waited, _) = tokio::join!(
+                longest_wait_of_large_puts(&world, 2, 2 * limit),
+                longest_wait(&world, 1, 2 * limit)
+            );
+            assert!(waited < limit, "{size} members, one way: {is_one_way}: {waited:?}");
+            let waited = longest_wait_of_large_puts(&world, 2, 60 * ELECTION).await;
+            assert!(waited < ELECTION, "{size} members, one way: {is_one_way}: {waited:?}");
+            world.env.net.heal();
+            sleep(40 * ELECTION).await;
+            assert_eq!(world.leader(), Some(1));
+        });
+    }
+}
+
+/// The first two leaders still count as unfit when the third one gets the fault.
+#[test]
+fn the_third_leader_in_a_row_that_loses_large_packets_gives_way_too() {
+    in_world(0, false, calm(3), async |world| {
+        led_by_first(&world).await;
+        let mut faulty = BTreeSet::new();
+        for _ in 0..3 {
+            let leader = world.leader().unwrap();
+            assert!(faulty.insert(leader), "{leader} leads again too early");
+            world.env.net.heal();
+            for follower in (1..=3).filter(|id| *id != leader) {
+                world.env.net.lose_large_packets(leader, follower);
+                world.env.net.lose_large_packets(follower, leader);
+            }
+            let handed_over = async {
+                while world.leader().is_none_or(|now| now == leader) {
+                    sleep(ELECTION / 5).await;
+                }
+            };
+            tokio::select! {
+                () = handed_over => {}
+                _ = longest_wait_of_large_puts(&world, leader, 60 * ELECTION) => panic!("{leader} keeps leading"),
+            }
+        }
+    });
+}
+
+#[test]
+fn a_follower_whose_large_batches_get_lost_disturbs_no_other_member() {
+    in_world(0, false, calm(3), async |world| {
+        led_by_first(&world).await;
+        world.env.net.lose_large_packets(2, 1);
+        let period = 80 * ELECTION;
+        let (lost, waited) = tokio::join!(
+            longest_wait_of_large_puts(&world, 2, period),
+            longest_wait_of_large_puts(&world, 3, period)
+        );
+        assert_eq!(lost, period);
+        assert!(waited < ELECTION, "{waited:?}");
+        assert_eq!(world.leader(), Some(1));
+    });
+}
+
+#[test]
+fn a_member_whose_entries_do_not_arrive_wins_no_early_election() {
+    let plan = |plan: &mut Plan| {
+        calm(3)(plan);
+        plan.priorities = vec![3];
+    };
+    in_world(0, false, plan, async |world| {
+        led_by_first(&world).await;
+        lose_entries(&world, 1, [2, 3]);
+        assert_served_after_request_timeout(&world, 2).await;
+        sleep(ELECTION).await;
+        let (leader, survivor) = if world.leader() == Some(2) { (2, 3) } else { (3, 2) };
+        world.crash(leader, Crash::Kill);
+        let waited = longest_wait(&world, survivor, 4 * ELECTION).await;
+        assert!(waited < ELECTION, "{waited:?}");
+    });
+}
+
+/// Each of the three could go alone, but the two that stay are no quorum until Raft's membership has changed.
+#[test]
+fn members_that_are_removed_together_stay_while_their_votes_are_needed() {
+    const REMOVED: [u64; 3] = [3, 4, 5];
+    in_world(0, false, calm(5), async |world| {
+        led_by_first(&world).await;
+        world.removing.lock().extend(REMOVED);
+        tokio::spawn(world.clone().reap_exited());
+        let remove = |id| world.command(1, ELECTION, Command::MemberRemove(MemberRemove { id, strict: false }));
+        let knows = |id| world.serving(id).unwrap().1.store().is_removed(MemberId(id));
+        let cut_all = async {
+            while !REMOVED.into_iter().all(knows) {
+                sleep(Duration::from_millis(1)).await;
+            }
+            for one in 1..=5 {
+                (1..one).for_each(|other| Fault::Cut(one, other).inject(&world));
+            }
+        };
+        tokio::join!(join_all(REMOVED.map(remove)), cut_all);
+        sleep(Duration::from_secs(25)).await;
+        assert!(!world.serving(1).unwrap().1.is_quorum(|id| id <= 2), "cut too late");
+        world.env.net.heal();
+        let waited = longest_wait(&world, 1, Duration::from_secs(25)).await;
+        assert!(waited < 10 * ELECTION, "{waited:?}");
+        assert!(REMOVED.into_iter().all(|id| world.serving(id).is_none()));
+    });
+}
+
+/// Keepalives have waited for its election already.
+#[test]
+fn a_new_leader_that_does_not_apply_its_first_entry_hands_over_early() {
+    in_world(0, false, calm(3), async |world| {
+        led_by_first(&world).await;
+        Fault::ApplyHangs(2).inject(&world);
+        let transfer = |_, node: Arc<Node>| async move { node.transfer(2, ELECTION).await };
+        let transferred = world.call(1, 2 * ELECTION, transfer).await;
+        assert!(matches!(transferred, CallResult::Done(Ok(()))));
+        let waited = longest_wait(&world, 3, 5 * ELECTION).await;
+        assert!(waited < ELECTION * 5 / 2, "{waited:?}");
+    });
+}
+
+#[test]
+fn the_only_member_that_reaches_all_takes_over_with_a_slow_disk() {
+    in_world(0, false, calm(3), async |world| {
+        led_by_first(&world).await;
+        let slow = DiskSpeed {
+            sync_min_ms: 350,
+            sync_ms: 350,
+            ..FAST_DISK
+        };
+        set_disk_speed(&world, 3, slow);
+        Fault::Cut(1, 2).inject(&world);
+        // Two writers keep a sync in progress.
+        let period = 7 * ELECTION;
+        tokio::join!(longest_wait(&world, 1, period), longest_wait(&world, 3, period));
+        assert_eq!(world.leader(), Some(3));
+    });
+}
