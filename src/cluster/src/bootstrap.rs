@@ -30,9 +30,9 @@ pub mod peers;
 pub mod srv;
 pub mod startup_status;
 
-use crate::config::{ClusterState, Config, Discovery};
 use auto::peer_status::PeerStatus;
 use peers::Peers;
+use quorate_config::{ClusterState, Config, Discovery};
 use quorate_datadir::addresses::Resolve;
 use quorate_datadir::{Boot, Contents, DataDir, History, InitialMembers, Record, initial_cluster, inspect};
 use quorate_types::proto::etcdserverpb::Member;

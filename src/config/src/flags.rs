@@ -258,8 +258,8 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Logging, Full, "warning-apply-duration", Kind::Duration, "100ms", Same, "Log a request that takes longer, and warn if it is a read or an apply."),
     flag(Logging, Full, "warning-unary-request-duration", Kind::Duration, "300ms", Same, "Log a warning if a unary request takes longer. 0: 300ms."),
 
-    flag(Upkeep, Full, "auto-compaction-mode", Kind::Text, "periodic", Same, "periodic: keep the history of a period. revision: keep a number of revisions."),
-    flag(Upkeep, Full, "auto-compaction-retention", Kind::Text, "0", Same, "History to keep: a duration (a plain number means hours) or a number of revisions. The leader compacts older history. With a duration it does so every hour, or once per period if that is shorter; with revisions every 5 minutes. 0: keep all history."),
+    flag(Upkeep, Full, "auto-compaction-mode", Kind::Text, "periodic", Same, "periodic: keep the revisions of a period. revision: keep a number of revisions."),
+    flag(Upkeep, Full, "auto-compaction-retention", Kind::Text, "0", Same, "Old revisions to keep: a duration (a plain number means hours) or a number of revisions. The leader compacts older ones. With a duration it does so every hour, or once per period if that is shorter; with revisions every 5 minutes. 0: keep all revisions."),
     flag(Upkeep, Idle("compactions give way to requests automatically"), "compaction-batch-limit", Kind::Int, "0", Same, "Number of revisions removed in one step of a compaction. 0: 1000."),
     flag(Upkeep, Idle("compactions give way to requests automatically"), "compaction-sleep-interval", Kind::Duration, "0s", Same, "Pause between two steps of a compaction. 0: 10ms."),
     flag(Upkeep, Full, "watch-progress-notify-interval", Kind::Duration, "0s", Same, "Time between progress notifications to idle watchers. 0: 10m."),

@@ -11,7 +11,10 @@
 //! usage. A setting of etcd that has no effect here is accepted with a warning.
 //! `flags` lists all settings.
 //!
-//! Nothing here writes to disk or opens a socket, so a refused start leaves nothing behind.
+//! [`load`] neither writes to disk nor opens a socket, so a refused start leaves nothing behind. [`tls`] later loads or
+//! generates the certificates that the settings name.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod args;
 mod auth_token;
@@ -25,12 +28,14 @@ mod from_settings;
 mod settings;
 mod start_record;
 mod timeouts;
+pub mod tls;
 mod trace_export;
 mod usage;
 mod validate;
 mod value;
 mod yaml;
 
+use quorate_datadir::initial_cluster;
 use quorate_types::{ClusterId, Url};
 use std::ffi::OsString;
 use std::fmt;
@@ -138,7 +143,7 @@ pub struct Config {
     /// `--advertise-client-urls`
     pub advertise_client_urls: Vec<Url>,
 
-    /// `--initial-cluster`, unparsed, because it may be invalid on a member with data. See [`crate::bootstrap`].
+    /// `--initial-cluster`, unparsed, because it may be invalid on a member with data. The bootstrap reads it.
     pub initial_cluster: String,
     /// `--discovery-srv`, `--discovery` and related flags
     pub discovery: Discovery,
@@ -277,6 +282,16 @@ pub struct Config {
 }
 
 impl Config {
+    /// The flags from which the founders follow.
+    pub fn founding(&self) -> initial_cluster::Flags<'_> {
+        initial_cluster::Flags {
+            name: &self.name,
+            initial_cluster: &self.initial_cluster,
+            initial_cluster_token: &self.initial_cluster_token,
+            initial_advertise_peer_urls: &self.initial_advertise_peer_urls,
+        }
+    }
+
     /// This member alone, in the form of `--initial-cluster`.
     pub fn own_entry(&self) -> String {
         let mut urls: Vec<_> = self.initial_advertise_peer_urls.iter().collect();

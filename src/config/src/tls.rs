@@ -19,7 +19,7 @@ use quorate_runtime::tls::{ClientTlsOptions, ServerTls, ServerTlsOptions, Trust,
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-use crate::config::{Config, TlsFiles};
+use crate::{Config, TlsFiles};
 use quorate_types::Url;
 
 /// The TLS configuration of the client and metrics ports; `None` if none of them uses TLS. Blocks.

@@ -25,7 +25,7 @@ use quorate_runtime::metrics::{Kind, Page, Source};
 
 use self::audit::Audit;
 use self::traffic::Traffic;
-use crate::config::Config;
+use quorate_config::Config;
 
 pub struct Activity {
     pub traffic: Traffic,

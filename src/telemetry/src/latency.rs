@@ -40,7 +40,7 @@ use self::slow_log::Thresholds;
 use self::spans::Sampling;
 use self::steps::Stage;
 use crate::activity::Activity;
-use crate::config::Config;
+use quorate_config::Config;
 
 /// How long a stopping member waits for its collector.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
@@ -73,7 +73,7 @@ impl Latency {
 
     #[cfg(test)]
     pub fn for_test() -> Arc<Self> {
-        let config = crate::config::load(["quorate".into()].into_iter(), std::iter::empty())
+        let config = quorate_config::load(["quorate".into()].into_iter(), std::iter::empty())
             .ok()
             .unwrap()
             .config;

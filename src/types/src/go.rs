@@ -14,3 +14,13 @@ pub fn quoted_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let quoted: Vec<_> = texts.into_iter().map(|text| format!("{text:?}")).collect();
     format!("[{}]", quoted.join(" "))
 }
+
+/// An error of the operating system in the words of Go, which has no number behind it.
+pub fn error_text(error: &impl ToString) -> String {
+    let text = error.to_string();
+    let text = text.split(" (os error").next().unwrap_or_default();
+    let mut letters = text.chars();
+    letters
+        .next()
+        .map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
+}

@@ -25,6 +25,18 @@ impl Status {
     pub fn is(&self, error: Error) -> bool {
         self.kind == Some(error)
     }
+
+    /// Whether the caller lacks a valid login or a permission.
+    pub fn is_auth_error(&self) -> bool {
+        let refusals = [
+            Error::UserEmpty,
+            Error::UserNotFound,
+            Error::PermissionDenied,
+            Error::InvalidAuthToken,
+            Error::AuthOldRevision,
+        ];
+        self.kind.is_some_and(|kind| refusals.contains(&kind))
+    }
 }
 
 impl From<Error> for Status {

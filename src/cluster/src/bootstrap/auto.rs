@@ -21,7 +21,7 @@ use self::sources::{Candidates, Contact, PeerFinder};
 use super::peers::{Failure, Reply};
 use super::startup_status::{DiskLoss, Stage, StartupStatus};
 use super::{Error, Sources};
-use crate::config::Config;
+use quorate_config::Config;
 use quorate_datadir::addresses::Addresses;
 use quorate_datadir::{DataDir, InitialMembers, Promise, PromisedFounders, Record};
 

@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use http::StatusCode;
 use quorate_datadir::History;
-use quorate_datadir::convert::{EtcdDirectory, ListedMember, Plan, Survey};
+use quorate_datadir::convert::{EtcdDirectory, Plan};
+use quorate_datadir::survey::{ListedMember, Survey};
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId, Url};
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,7 @@ use self::verdict::{Contact, Verdict};
 use super::Sources;
 use super::peers::{Failure, Membership, Peers};
 use super::startup_status::{Stage, StartupStatus};
-use crate::config::Config;
+use quorate_config::Config;
 
 /// On the peer port.
 pub const PATH: &str = "/conversion";

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use self::http::HttpWeb;
 use self::v3::KeyService;
-use crate::config::Discovery;
+use quorate_config::Discovery;
 
 /// Longest wait for a change of the entries. Then they are read again, because a proxy may have lost the request.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);

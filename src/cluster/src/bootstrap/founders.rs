@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use super::discovery::{self, Entry};
 use super::{Error, Sources, initial_cluster, srv};
-use crate::config::{ClusterState, Config, Discovery};
+use quorate_config::{ClusterState, Config, Discovery};
 
 /// Puts the founding members into the settings as if `--initial-cluster` had listed them. Blocks.
 pub fn settle<'c>(config: &'c Config, sources: &Sources<'_>) -> Result<Cow<'c, Config>, Error> {
@@ -49,16 +49,4 @@ fn discover<'c>(config: &Config, token: &str, sources: &Sources<'_>) -> Result<C
         settings.initial_cluster = discovery::join(&*service, &ours)?;
     }
     Ok(Cow::Owned(settings))
-}
-
-impl Config {
-    /// The flags from which the founders follow.
-    pub fn founding(&self) -> initial_cluster::Flags<'_> {
-        initial_cluster::Flags {
-            name: &self.name,
-            initial_cluster: &self.initial_cluster,
-            initial_cluster_token: &self.initial_cluster_token,
-            initial_advertise_peer_urls: &self.initial_advertise_peer_urls,
-        }
-    }
 }

@@ -18,7 +18,7 @@ use quorate_types::version::CLUSTER_VERSION;
 use tracing::warn;
 
 use super::peers::{self, Failure, Membership, Peers, Reply};
-use crate::config::{Config, QUORATE_VERSION};
+use quorate_config::{Config, QUORATE_VERSION};
 use quorate_datadir::addresses::{Addresses, Resolve};
 use quorate_datadir::initial_cluster::{self, FoundingMember, InitialCluster};
 use quorate_types::Url;

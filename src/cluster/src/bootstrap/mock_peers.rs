@@ -11,7 +11,7 @@ use ::http::StatusCode;
 use quorate_types::version::QUORATE_VERSION;
 
 use super::peers::{Failure, MEMBERS, Peers, Reply, Responses, VERSION};
-use crate::config::{Config, load};
+use quorate_config::{Config, load};
 use quorate_types::Url;
 
 /// A cluster's `/members`, as JSON.

@@ -20,7 +20,7 @@ use quorate_types::{Scheme, Url};
 use tracing::{info, warn};
 
 use self::schemes::Record;
-use crate::config::{ClusterState, Config, Srv};
+use quorate_config::{ClusterState, Config, Srv};
 use quorate_datadir::addresses::Resolve;
 
 /// Pause between two attempts.

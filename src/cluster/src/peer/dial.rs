@@ -33,7 +33,7 @@ use tracing::warn;
 
 pub use self::tcp::Resolver;
 
-use crate::config::{Config, SET_MEMBER_LOCAL_ADDR};
+use quorate_config::{Config, SET_MEMBER_LOCAL_ADDR};
 
 use quorate_types::Url;
 
@@ -63,7 +63,7 @@ pub struct Dialer {
 impl Dialer {
     /// Loads the certificates that the settings name. Blocks.
     pub fn new(config: &Config) -> anyhow::Result<Self> {
-        let tls = match crate::tls::peer_dialler(config) {
+        let tls = match quorate_config::tls::peer_dialler(config) {
             None => OnceCell::new(),
             Some(options) => {
                 let tls = ClientTls::load(options).context("load TLS certificates for connections to peers")?;

@@ -1,9 +1,9 @@
 //! The part of gRPC's framing that members need: a prefix of five bytes, then a message that ends with its checksum.
 
-use crate::config::REQUEST_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::RecvStream;
 use prost::Message;
+use quorate_config::REQUEST_BYTES_MAX;
 use quorate_runtime::logging::plain_io_error;
 use std::io::ErrorKind;
 use std::task::{Context, Poll, ready};

@@ -16,11 +16,11 @@
 use super::dial::Dialer;
 use super::local_member::LocalMember;
 use super::outgoing_connection::{Call, Session, SessionEnd, SessionOptions};
-use crate::metrics::peers::Peer;
 use parking_lot::Mutex;
 use quorate_raft::peer::{self, Reason, Response};
 use quorate_runtime::tls::Alpn;
 use quorate_store::command::FIRST_LEVEL;
+use quorate_telemetry::metrics::peers::Peer;
 use quorate_types::proto::quorate::peer::{MemberState, Refused, Welcome};
 use quorate_types::{Backoff, Url};
 use std::collections::BTreeSet;

@@ -5,9 +5,9 @@ use quorate_types::ClusterId;
 use quorate_types::Lineage;
 
 use super::{DEFAULT_NAME, duration, given_list, path};
-use crate::config::flags::{TABLE, find};
-use crate::config::settings::Settings;
-use crate::config::{ClusterState, Config, Discovery, Exit, KeyDiscovery, Redacted, Srv};
+use crate::flags::{TABLE, find};
+use crate::settings::Settings;
+use crate::{ClusterState, Config, Discovery, Exit, KeyDiscovery, Redacted, Srv};
 
 /// With a name of its own and no `--initial-cluster`, a member founds a cluster alone.
 pub(super) fn initial_cluster(settings: &Settings) -> String {

@@ -3,8 +3,8 @@
 use quorate_runtime::logging::{Level, Record};
 use quorate_types::list;
 
-use crate::config::Exit;
-use crate::config::settings::Settings;
+use crate::Exit;
+use crate::settings::Settings;
 
 const FLAG: &str = "leader-priority";
 const PRIORITY_DEFAULT: u32 = 1;

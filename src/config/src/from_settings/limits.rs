@@ -4,8 +4,8 @@ use quorate_runtime::logging::{Level, Record};
 use quorate_types::list;
 use quorate_types::size::parse_size;
 
-use crate::config::Exit;
-use crate::config::settings::Settings;
+use crate::Exit;
+use crate::settings::Settings;
 
 pub(super) fn user_rate_limits(settings: &Settings, notices: &mut Vec<Record>) -> Result<Vec<(String, u32)>, Exit> {
     let rate = |text: &str| {

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use quorate_runtime::logging::{self, Format, Level, Output, Record, Rotation};
 
-use crate::config::flags::find;
-use crate::config::settings::{SettingSource, Settings};
-use crate::config::{AuditOptions, Exit, validate};
+use crate::flags::find;
+use crate::settings::{SettingSource, Settings};
+use crate::{AuditOptions, Exit, validate};
 
 pub(super) fn log_options(settings: &Settings, notices: &mut Vec<Record>) -> Result<logging::Options, Exit> {
     match settings.text("logger").as_str() {

@@ -1,13 +1,13 @@
-//! Keeps the table of flags in `docs/configuration.md` equal to the one in the code.
+//! Keeps the table of flags in `docs/reference/configuration.md` equal to the one in the code.
 
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::config::flags::{Section, TABLE};
-use crate::config::usage;
+use crate::flags::{Section, TABLE};
+use crate::usage;
 
 const MARK: &str =
-    "<!-- The table below is written by a test: QUORATE_WRITE_DOCS=1 cargo test -p quorate-server documentation -->\n";
+    "<!-- The table below is written by a test: QUORATE_WRITE_DOCS=1 cargo test -p quorate-config documentation -->\n";
 
 fn tables() -> String {
     let mut text = String::new();
@@ -39,7 +39,7 @@ fn tables() -> String {
 
 #[test]
 fn the_page_lists_every_flag() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (head, _) = page.split_once(MARK).expect("the page has the mark");
     let expected = format!("{head}{MARK}{}", tables());
@@ -49,6 +49,6 @@ fn the_page_lists_every_flag() {
     }
     assert!(
         page == expected,
-        "docs/configuration.md is out of date: see the comment above its first table"
+        "docs/reference/configuration.md is out of date: see the comment above its first table"
     );
 }

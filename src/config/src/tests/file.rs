@@ -289,7 +289,7 @@ tls-max-version: TLS1.3
 
 #[test]
 fn a_repeated_key_and_a_second_document_are_noticed() {
-    let ignored = |text| crate::config::yaml::Document::parse(text).unwrap().ignored;
+    let ignored = |text| crate::yaml::Document::parse(text).unwrap().ignored;
     assert_eq!(ignored("a: 1\na: 2\n"), ["line 2: this replaces an earlier a"]);
     assert_eq!(
         ignored("a: 1\n---\nb: 2\n"),

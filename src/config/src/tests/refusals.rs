@@ -2,7 +2,7 @@
 
 use super::super::flags::{Support, TABLE};
 use super::*;
-use crate::config::value::Kind;
+use crate::value::Kind;
 
 #[test]
 fn a_flag_without_effect_logs_one_warning() {
@@ -394,12 +394,7 @@ fn the_exit_reason_is_logged_at_every_level() {
 #[test]
 fn the_table_is_consistent() {
     for (index, flag) in TABLE.iter().enumerate() {
-        assert_eq!(
-            crate::config::flags::find(flag.name),
-            Some(index),
-            "{} twice",
-            flag.name
-        );
+        assert_eq!(crate::flags::find(flag.name), Some(index), "{} twice", flag.name);
         assert!(flag.kind.parse(flag.default).is_ok(), "{}", flag.name);
         let hidden = flag.support == Support::Dropped && flag.name != "v2-deprecation";
         assert_eq!(flag.help.is_empty(), hidden, "{}", flag.name);

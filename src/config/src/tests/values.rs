@@ -387,7 +387,7 @@ fn every_supported_flag_takes_effect() {
         "--distributed-tracing-instance-id=one",
         "--distributed-tracing-sampling-rate=7",
     ];
-    let expected = crate::config::Tracing {
+    let expected = crate::Tracing {
         collector: "http://otel:1".to_owned(),
         service_name: "kv".to_owned(),
         instance_id: Some("one".to_owned()),

@@ -133,6 +133,35 @@ impl Method {
         ) || self.is_reflection()
     }
 
+    /// Whether the method changes nothing, so that it can run a second time. A transaction may write.
+    pub const fn only_reads(self) -> bool {
+        use Method::*;
+        matches!(
+            self,
+            KvRange
+                | LeaseTimeToLive
+                | LeaseLeases
+                | ClusterMemberList
+                | MaintenanceStatus
+                | MaintenanceHash
+                | MaintenanceHashKv
+                | AuthStatus
+                | AuthUserGet
+                | AuthUserList
+                | AuthRoleGet
+                | AuthRoleList
+                | ElectionLeader
+                | ReplicationStatus
+                | InspectOverview
+                | InspectActivity
+                | InspectUsage
+                | InspectList
+                | InspectHistory
+                | InspectLeases
+                | InspectLimits
+        )
+    }
+
     /// Whether it only reads, and a small request can get a large response.
     pub const fn has_large_responses(self) -> bool {
         use Method::*;

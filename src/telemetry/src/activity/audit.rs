@@ -1,4 +1,4 @@
-//! The audit log: a JSON line for each operation. `docs/audit.md` describes the fields.
+//! The audit log: a JSON line for each operation. `docs/operate/audit-log.md` describes the fields.
 //!
 //! Invariant: a line has only what its writer names field by field, so values, passwords and tokens can't get into it.
 
@@ -22,7 +22,7 @@ use quorate_types::Lineage;
 use self::applied::Revocations;
 pub use self::line::Line;
 use self::unanswered::Recent;
-use crate::config::AuditOptions;
+use quorate_config::AuditOptions;
 
 /// The headers in which a proxy names its client. The first one that a request has is recorded.
 pub const FORWARDING_HEADERS: [&str; 3] = ["x-forwarded-for", "forwarded", "x-real-ip"];

@@ -9,6 +9,8 @@ use super::wire::{field, fields};
 
 /// Deeper transactions count for all keys.
 const DEPTH_MAX: usize = 4;
+/// The names below it are the tokens of the discovery service, which are secrets.
+const REGISTRY: &[u8] = b"/_etcd/registry/";
 
 /// `None` if the request concerns only `first_key`.
 pub fn of_request<'a>(method: Method, request: &[u8], first_key: &'a [u8]) -> Option<&'a [u8]> {
@@ -59,4 +61,9 @@ fn visit_ranges(txn: &[u8], depth_left: usize, visit: &mut impl FnMut(&[u8], &[u
 
 fn bytes(message: &[u8], number: u32) -> &[u8] {
     field(message, number).unwrap_or_default()
+}
+
+/// A key as statistics and logs may show it.
+pub fn without_token(key: &[u8]) -> &[u8] {
+    if key.starts_with(REGISTRY) { REGISTRY } else { key }
 }

@@ -64,7 +64,7 @@ struct Window<T> {
 }
 
 impl Traffic {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let started = Instant::now();
         let into_window = jiff::Timestamp::now()
             .as_millisecond()

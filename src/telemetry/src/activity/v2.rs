@@ -1,5 +1,6 @@
 //! Follows a request of the v2 API.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,22 +14,34 @@ use quorate_runtime::logging::audit::Priority;
 
 use super::Activity;
 use super::audit::{Entry, Line};
+use super::scope::without_token;
 use super::traffic::{Counts, Sample, prefix_of};
-use crate::access::v2::V2Caller;
-use crate::api::v2::FromConsole;
 use crate::latency::Latency;
 use crate::latency::record::{Record, timed_listing};
 use crate::latency::request::{Ending, Kind, Operation, Outcome};
 
 const KEYS: &[u8] = b"/v2/keys";
-/// The names below it are the tokens of the discovery service, which are secrets.
-const REGISTRY: &[u8] = b"/_etcd/registry/";
+
+/// Marks a request of the console.
+#[derive(Clone)]
+pub struct FromConsole;
+
+/// What the server learns about a caller while it handles the request.
+pub trait Caller: Sync {
+    /// As [`Caller::name`](quorate_edge::rpc::Caller::name) in the v3 API.
+    fn name(&self) -> &[u8];
+    /// The user that the request names, whether its password is right or not.
+    fn claimed_user(&self) -> Option<String>;
+    fn socket_address(&self) -> Option<SocketAddr>;
+    fn is_recursive(&self) -> bool;
+    fn waits(&self) -> bool;
+}
 
 /// A request in progress. One that is dropped before its end is recorded as cancelled, because it may still be applied.
 pub struct Tracked<'a> {
     /// `None` after the end.
     activity: Option<&'a Arc<Activity>>,
-    caller: &'a V2Caller,
+    caller: &'a dyn Caller,
     head: &'a Parts,
     /// Unescaped and clean.
     path: &'a [u8],
@@ -37,7 +50,7 @@ pub struct Tracked<'a> {
 }
 
 impl<'a> Tracked<'a> {
-    pub fn begin(activity: &'a Arc<Activity>, caller: &'a V2Caller, head: &'a Parts, path: &'a [u8]) -> Self {
+    pub fn begin(activity: &'a Arc<Activity>, caller: &'a dyn Caller, head: &'a Parts, path: &'a [u8]) -> Self {
         Self {
             activity: Some(activity),
             caller,
@@ -229,10 +242,6 @@ pub fn with_details(activity: &Activity, mut response: Response, details: impl F
         response.extensions_mut().insert(Details(fields));
     }
     response
-}
-
-pub fn without_token(key: &[u8]) -> &[u8] {
-    if key.starts_with(REGISTRY) { REGISTRY } else { key }
 }
 
 /// 0 if the header is missing.

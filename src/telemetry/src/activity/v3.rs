@@ -14,13 +14,13 @@ use super::audit::{Audit, Entry};
 use super::traffic::{Counts, Sample};
 use super::wire::{field, fields, integer};
 use super::{Activity, audit_fields, scope};
-use crate::access;
 use crate::latency::record::Record;
-use crate::member::Member;
 
 /// A request in progress. One that is dropped before its end is recorded as cancelled, because it may still be applied.
 pub struct Tracked<'a> {
-    member: &'a Member,
+    activity: &'a Activity,
+    /// `--max-txn-ops`, which also limits how deep transactions nest.
+    txn_ops: usize,
     method: Method,
     caller: Caller<'a>,
     record: Option<&'a Record>,
@@ -30,9 +30,15 @@ pub struct Tracked<'a> {
 }
 
 impl<'a> Tracked<'a> {
-    pub fn begin(member: &'a Member, method: Method, call: &'a CallContext, request: Bytes) -> Self {
+    pub fn begin(
+        activity: &'a Activity,
+        txn_ops: usize,
+        method: Method,
+        call: &'a CallContext,
+        request: Bytes,
+    ) -> Self {
         if method == Method::LeaseRevoke
-            && let Some(audit) = &member.activity.audit
+            && let Some(audit) = &activity.audit
         {
             audit.revocations.begin(integer(&request, 1).unwrap_or_default());
         }
@@ -42,7 +48,8 @@ impl<'a> Tracked<'a> {
             record.handler_began(began);
         }
         Self {
-            member,
+            activity,
+            txn_ops,
             method,
             caller: call.caller(),
             record,
@@ -58,13 +65,13 @@ impl<'a> Tracked<'a> {
     /// `Ok(None)`: the response was a stream.
     pub fn end(&mut self, result: Result<Option<&Reply>, &Status>) {
         let Some(request) = self.request.take() else { return };
-        let activity = &self.member.activity;
+        let activity = self.activity;
         let method = self.method;
         let is_read = match method {
             Method::KvTxn => !txn_writes(&request),
             Method::KvRangeStream | Method::ElectionObserve => true,
             Method::MaintenanceAlarm | Method::InspectLogLevel => field(&request, 1).is_none(),
-            _ => access::only_reads(method),
+            _ => method.only_reads(),
         };
         let now = Instant::now();
         let (key, range_end) = first_range(method, &request);
@@ -109,7 +116,7 @@ impl<'a> Tracked<'a> {
             }
         }
         // The log decides for each operation of a transaction, because `is_read` has not decoded it.
-        let depth_max = self.member.limits.txn_ops.saturating_add(1);
+        let depth_max = self.txn_ops.saturating_add(1);
         if method == Method::KvTxn
             && let Ok(txn) = quorate_types::txn::decode(request.clone(), depth_max)
         {
@@ -126,7 +133,7 @@ impl<'a> Tracked<'a> {
 
     /// Records that a stream of all data has begun. Its end may be days away.
     pub fn announce(&self) {
-        if let Some(audit) = &self.member.activity.audit {
+        if let Some(audit) = &self.activity.audit {
             let entry = Entry {
                 result: "Started",
                 ..entry(self.caller, None)
@@ -246,7 +253,7 @@ fn entry<'a>(caller: Caller<'a>, error: Option<&Status>) -> Entry<'a> {
         revision: None,
         headers: Some(caller.metadata()),
         priority: match error {
-            Some(error) if access::is_auth_error(error) || kind == Some(Error::AuthFailed) => Priority::Denial,
+            Some(error) if error.is_auth_error() || kind == Some(Error::AuthFailed) => Priority::Denial,
             Some(error) if !may_be_applied(error) => Priority::Read,
             _ => Priority::Change,
         },

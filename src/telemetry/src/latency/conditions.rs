@@ -24,7 +24,6 @@ use self::cpu::Cpu;
 use self::disk::Disk;
 use self::episodes::Episodes;
 use super::cause::{Evidence, Peer, Roster};
-use crate::hanging_disks;
 
 /// A member whose sync takes this long is unhealthy. `quoratectl status`, the console and an alert have the same limit.
 pub const HUNG_SYNC: Duration = Duration::from_secs(10);
@@ -104,7 +103,7 @@ impl Conditions {
 
     /// Logs each change, because the warning about a slow sync comes only when it has ended. Returns what hangs now.
     fn report_hang(&self, before: Option<Error>) -> Option<Error> {
-        let now = self.node().and_then(|node| hanging_disks::own_hang(&node));
+        let now = self.node().and_then(|node| own_hang(&node));
         match now {
             _ if now == before => {}
             Some(hang) => error!("{}, so this member stores no write: check its disk", hang.text()),
@@ -219,7 +218,7 @@ impl Conditions {
             return roster.clone();
         }
         let own = node.member();
-        let members = node.store().members();
+        let members = node.members();
         let other_voters = members.iter().filter(|member| !member.is_learner && member.id != own);
         let roster = Arc::new(Roster {
             own,
@@ -249,4 +248,12 @@ impl Conditions {
 
 fn micros(time: Duration) -> u64 {
     time.as_micros() as u64
+}
+
+/// The error that says what hangs on this member. With `--wal-dir`, the log and the store have different disks.
+pub fn own_hang(node: &Node) -> Option<Error> {
+    if node.sync_pending_for() >= HUNG_SYNC {
+        return Some(Error::LogHangs);
+    }
+    (node.store().commit_pending_for() >= HUNG_SYNC).then_some(Error::StoreHangs)
 }

@@ -19,7 +19,7 @@ use tonic::transport::Endpoint;
 use tracing::{info, warn};
 
 use super::spans::Trace;
-use crate::config::Tracing;
+use quorate_config::Tracing;
 
 /// A request takes about half a KiB in the queue.
 const QUEUE_REQUESTS: usize = 2048;

@@ -133,7 +133,7 @@ impl fmt::Display for Keys<'_> {
 
 /// A range without the token of the discovery service, which is a secret.
 pub(super) fn shown_range<'a>(key: &'a [u8], range_end: &'a [u8]) -> [&'a [u8]; 2] {
-    [key, range_end].map(crate::activity::v2::without_token)
+    [key, range_end].map(crate::activity::scope::without_token)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use quorate_runtime::memory_plan::{self, Limit};
 use quorate_runtime::metrics::{Kind, Page, Source, labels};
 use std::path::PathBuf;
 
-use crate::config::Config;
+use quorate_config::Config;
 
 pub struct Capacity {
     /// Each with the value of its label.

@@ -36,7 +36,7 @@ pub fn write(page: &mut Page, node: Option<&Node>) {
         "1 while this member leads.",
         f64::from(u8::from(leads)),
     );
-    let is_learner = node.is_some_and(|node| node.store().is_learner(MemberId(node.member())));
+    let is_learner = node.is_some_and(|node| node.is_learner(node.member()));
     gauge(
         "etcd_server_is_learner",
         "1 while this member has no vote.",

@@ -8,7 +8,6 @@ use quorate_runtime::metrics::{self, Page, Registry, Source, labels};
 use quorate_types::proto::quorate::v2_write::Kind;
 
 use super::v2_requests::KeyRequests;
-use crate::api::v2::waiters::Waiters;
 
 #[derive(Debug, Default)]
 struct Pair {
@@ -152,17 +151,5 @@ fn write_actions(page: &mut Page, name: &'static str, help: &str, actions: &[(&s
         if ok + failed > 0 {
             family.sample(&labels(&[("action", action)]), (ok + failed) as f64);
         }
-    }
-}
-
-impl Source for Waiters {
-    fn write(&self, page: &mut Page) {
-        let waiting = self.count() as f64;
-        page.single(
-            "etcd_debugging_store_watchers",
-            "v2 watchers.",
-            metrics::Kind::Gauge,
-            waiting,
-        );
     }
 }

@@ -1,6 +1,6 @@
 //! Metrics that name the versions and the feature gates of this member.
 
-use crate::config::Gates;
+use quorate_config::Gates;
 use quorate_runtime::metrics::{GO_VERSION, Kind, Page, labels};
 use quorate_types::version::{CLUSTER_VERSION, ETCD_VERSION, QUORATE_VERSION};
 

@@ -13,7 +13,7 @@ use super::super::{Error, Sources};
 use super::peer_status::{Hex, PeerStatus, Table};
 use super::sources::{Contact, PeerFinder, contact};
 use super::{Row, WaitLog, how_to_add, query_peers, row};
-use crate::config::Config;
+use quorate_config::Config;
 use quorate_datadir::{DataDir, InitialMembers, Record};
 
 /// This member's row in the members table.

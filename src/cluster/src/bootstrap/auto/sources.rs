@@ -9,7 +9,7 @@ use super::super::discovery::{self, Entry, RequestError};
 use super::super::founders;
 use super::super::srv;
 use super::super::{Error, Sources};
-use crate::config::{Config, Discovery};
+use quorate_config::{Config, Discovery};
 use quorate_datadir::initial_cluster::{self, InitialCluster};
 
 /// Another member.
@@ -88,7 +88,7 @@ impl<'a> PeerFinder<'a> {
     }
 
     /// DNS names the members to query. They are the founders only if there are as many as the settings say.
-    fn in_dns(&mut self, srv: &crate::config::Srv) -> Result<Candidates, String> {
+    fn in_dns(&mut self, srv: &quorate_config::Srv) -> Result<Candidates, String> {
         let Sources { lookup, resolve, .. } = self.sources;
         let response = srv::query(self.config, srv, lookup, resolve).map_err(|error| error.to_string())?;
         let members = response.members.join(",");

@@ -8,7 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_datadir::convert::{ListedMember, Plan};
+use quorate_datadir::convert::Plan;
+use quorate_datadir::survey::ListedMember;
 use quorate_types::MemberId;
 
 use super::{Status, Switched, Waiting};

@@ -14,7 +14,7 @@ use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse
 use tokio::runtime::Handle;
 
 use super::{Entry, Error, RequestError, Service, StoredEntry};
-use crate::config::KeyDiscovery;
+use quorate_config::KeyDiscovery;
 
 const REGISTRY: &str = "/_etcd/registry";
 

@@ -41,7 +41,7 @@ fn discover(records: &[(&str, &[&str])], args: &[&str]) -> Result<String, Error>
         .copied()
         .collect();
     let config = config(&args);
-    let crate::config::Discovery::Srv(srv) = &config.discovery else {
+    let quorate_config::Discovery::Srv(srv) = &config.discovery else {
         panic!("{:?}", config.discovery)
     };
     initial_cluster(&config, srv, &lookup, &resolve, Duration::ZERO)

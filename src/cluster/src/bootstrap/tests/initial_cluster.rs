@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_datadir::initial_cluster::*;
 use quorate_types::id_derivation::member_id;
 
-use crate::config::{Config, load};
+use quorate_config::{Config, load};
 
 fn config(args: &[&str]) -> Config {
     let args = std::iter::once("quorate")

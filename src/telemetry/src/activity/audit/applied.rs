@@ -13,7 +13,7 @@ use quorate_store::tables::v2::event::{Action, Change};
 
 use super::unanswered::Applied;
 use super::{Audit, Entry, Line, SCRATCH};
-use crate::activity::v2::without_token;
+use crate::activity::scope::without_token;
 
 /// Estimated memory of a series, and of each of its keys beside the key's bytes.
 pub(super) const OVERHEAD_BYTES: usize = 128;

@@ -20,7 +20,7 @@ use quorate_types::proto::quorate::{Bump, replicate::Step};
 
 use super::applied::OVERHEAD_BYTES;
 use super::{Audit, Entry, Line};
-use crate::activity::v2::without_token;
+use crate::activity::scope::without_token;
 
 /// For how long revisions are recorded after a write was abandoned.
 const WINDOW: Duration = Duration::from_secs(10);

@@ -1,5 +1,5 @@
 use super::*;
-use quorate_datadir::convert::{LogState, Survey};
+use quorate_datadir::survey::{LogState, Survey};
 
 /// Member `id` of the cluster `m1`, `m2`, `m3`, whose log ends at this term and index.
 fn member(id: u64, term: u64, index: u64) -> Waiting {
