@@ -50,7 +50,7 @@ use crate::member::Member;
 pub use self::caller_admission::authenticate;
 pub use self::key_ranges::Access;
 pub use self::passwords::Secret;
-pub use self::requirements::{Request, only_reads};
+pub use self::requirements::Request;
 #[cfg(any(test, feature = "testing"))]
 pub use self::tokens::jwt_properties;
 pub use self::tokens::new_key;
@@ -175,7 +175,7 @@ pub async fn is_final(
     authorized_at: Option<NonZeroU64>,
 ) -> bool {
     match refusal {
-        None => !requirements::only_reads(method) || member.store.auth_revision() == authorized_at,
+        None => !method.only_reads() || member.store.auth_revision() == authorized_at,
         Some(refusal) => !is_outdated(member, refusal, authorized_at).await,
     }
 }
@@ -188,7 +188,7 @@ pub async fn admit(
     request: &impl Request,
 ) -> Result<Principal, Status> {
     let authorized = check(member, caller, method, request);
-    if authorized.as_ref().is_err_and(is_auth_error) {
+    if authorized.as_ref().is_err_and(Status::is_auth_error) {
         // The keys of a lease may be outdated even if users and roles are not.
         catch_up(member).await;
         return check(member, caller, method, request);
@@ -233,20 +233,9 @@ pub fn confirm(member: &Member, principal: &Principal) -> Result<(), Error> {
     }
 }
 
-pub fn is_auth_error(status: &Status) -> bool {
-    let refusals = [
-        Error::UserEmpty,
-        Error::UserNotFound,
-        Error::PermissionDenied,
-        Error::InvalidAuthToken,
-        Error::AuthOldRevision,
-    ];
-    status.kind.is_some_and(|kind| refusals.contains(&kind))
-}
-
 /// Whether a request was refused by old users and roles. Lets this member catch up to find out.
 async fn is_outdated(member: &Member, refusal: &Status, authorized_at: Option<NonZeroU64>) -> bool {
-    if !is_auth_error(refusal) {
+    if !refusal.is_auth_error() {
         return false;
     }
     if member.store.auth_revision() != authorized_at {

@@ -12,7 +12,7 @@ use super::login_without_quorum::RecoveryTokens;
 use super::passwords::{Passwords, Secret};
 use super::sessions::{CallerIdentity, Credential, Session, Sessions};
 use super::tokens::{Login, Tokens};
-use crate::config::Config;
+use quorate_config::Config;
 
 pub struct Users {
     pub tokens: Tokens,

@@ -12,8 +12,8 @@ mod fair_queue;
 mod hashes;
 mod idle_priority;
 
-use crate::latency::record::Timer;
-use crate::latency::steps::Step;
+use quorate_telemetry::latency::record::Timer;
+use quorate_telemetry::latency::steps::Step;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -44,34 +44,6 @@ pub fn is_open(method: Method) -> bool {
     )
 }
 
-/// Whether the method changes nothing, so that it can run a second time. A transaction may write.
-pub fn only_reads(method: Method) -> bool {
-    matches!(
-        method,
-        Method::KvRange
-            | Method::LeaseTimeToLive
-            | Method::LeaseLeases
-            | Method::ClusterMemberList
-            | Method::MaintenanceStatus
-            | Method::MaintenanceHash
-            | Method::MaintenanceHashKv
-            | Method::AuthStatus
-            | Method::AuthUserGet
-            | Method::AuthUserList
-            | Method::AuthRoleGet
-            | Method::AuthRoleList
-            | Method::ElectionLeader
-            | Method::ReplicationStatus
-            | Method::InspectOverview
-            | Method::InspectActivity
-            | Method::InspectUsage
-            | Method::InspectList
-            | Method::InspectHistory
-            | Method::InspectLeases
-            | Method::InspectLimits
-    )
-}
-
 /// A decoded request.
 pub trait Request {
     /// Called for the methods that [`Requirement::of`] leaves to their requests. A request without a derivation of its

@@ -30,6 +30,7 @@ use quorate_types::{Error, Status};
 use self::records::{GUEST, ROOT, Role, User};
 use super::{ATTEMPTS_MAX, Access, Secret, catch_up};
 use crate::member::Member;
+use quorate_telemetry::activity::v2::Caller;
 
 /// The permission that a request of the v2 API requires.
 #[derive(Clone, Copy, Debug)]
@@ -271,33 +272,8 @@ impl V2Caller {
         Some((user.to_owned(), password.to_owned().into()))
     }
 
-    /// As [`Caller::name`](quorate_edge::rpc::Caller::name).
-    pub fn name(&self) -> &[u8] {
-        match self.user.get() {
-            Some(user) => user,
-            None => self.peer.certificate_name().unwrap_or_default().as_bytes(),
-        }
-    }
-
-    /// The user that the request names, whether its password is right or not.
-    pub fn claimed_user(&self) -> Option<String> {
-        Some(self.credentials()?.0)
-    }
-
     pub fn set_scope(&self, is_recursive: bool, waits: bool) {
         self.scope.get_or_init(|| (is_recursive, waits));
-    }
-
-    pub fn is_recursive(&self) -> bool {
-        matches!(self.scope.get(), Some((true, _)))
-    }
-
-    pub fn waits(&self) -> bool {
-        matches!(self.scope.get(), Some((_, true)))
-    }
-
-    pub fn socket_address(&self) -> Option<SocketAddr> {
-        self.peer.addr
     }
 
     pub fn address(&self) -> Option<IpAddr> {
@@ -310,6 +286,31 @@ fn refused(error: Error) -> Error {
     match error {
         Error::AuthFailed | Error::NoPasswordUser => Error::PermissionDenied,
         error => error,
+    }
+}
+
+impl Caller for V2Caller {
+    fn name(&self) -> &[u8] {
+        match self.user.get() {
+            Some(user) => user,
+            None => self.peer.certificate_name().unwrap_or_default().as_bytes(),
+        }
+    }
+
+    fn claimed_user(&self) -> Option<String> {
+        Some(self.credentials()?.0)
+    }
+
+    fn socket_address(&self) -> Option<SocketAddr> {
+        self.peer.addr
+    }
+
+    fn is_recursive(&self) -> bool {
+        matches!(self.scope.get(), Some((true, _)))
+    }
+
+    fn waits(&self) -> bool {
+        matches!(self.scope.get(), Some((_, true)))
     }
 }
 

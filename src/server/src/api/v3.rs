@@ -8,11 +8,13 @@ mod downgrade;
 mod election;
 mod health;
 mod inspect;
+mod keep_alive;
 mod kv;
 mod lease;
 mod lock;
 mod maintenance;
 mod range;
+mod read_ahead;
 mod reflection;
 mod replication;
 mod request_size;
@@ -23,9 +25,6 @@ mod watch;
 
 use super::ops::node_state::State;
 use crate::access;
-use crate::activity::v3::Tracked;
-use crate::latency::record::{self, Record, TimedBody, waiting};
-use crate::latency::steps::Step;
 use crate::member::{Member, refuse_if_stale};
 use crate::tenants::Tenant;
 use crate::tenants::watchers::Permit;
@@ -33,6 +32,9 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{self, Api as _, CallContext, Caller, Incoming, Kind, Method, Outgoing, Reply};
 use quorate_store::command::{AUTH_KNOWN, Principal};
+use quorate_telemetry::activity::v3::Tracked;
+use quorate_telemetry::latency::record::{self, Record, TimedBody, waiting};
+use quorate_telemetry::latency::steps::Step;
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Code, Error, Status};
@@ -136,7 +138,7 @@ impl Services {
             waiting(Step::Quorum, Box::pin(self.wait_until_serving(method, call))).await?;
         }
         let member = self.admit(method, call, Some(&message))?;
-        let mut tracked = Tracked::begin(member, method, call, message.clone());
+        let mut tracked = Tracked::begin(&member.activity, member.limits.txn_ops, method, call, message.clone());
         let caller = call.caller();
         let tenant = member.tenant(caller.name(), caller.address());
         let result = match admit_tenant(tenant.as_ref(), member, method, caller, &message, tracked.began()).await {
@@ -172,7 +174,7 @@ impl Services {
             };
             message = only;
         }
-        let mut tracked = Tracked::begin(member, method, &call, message.clone());
+        let mut tracked = Tracked::begin(&member.activity, member.limits.txn_ops, method, &call, message.clone());
         if matches!(method, Method::MaintenanceSnapshot | Method::ReplicationFollow) {
             tracked.announce();
         }
@@ -182,7 +184,7 @@ impl Services {
         let result = match method {
             _ if permit.is_err() => permit.map(drop),
             Method::Watch => watch::serve(member, caller, incoming, outgoing).await,
-            Method::LeaseKeepAlive => lease::keep_alive(member, caller, incoming, outgoing).await,
+            Method::LeaseKeepAlive => keep_alive::serve(member, caller, incoming, outgoing).await,
             Method::KvRangeStream => range::stream(member, caller, message, outgoing).await,
             Method::MaintenanceSnapshot => snapshot::send(member, caller, message, outgoing).await,
             Method::ReplicationFollow => replication::follow(member, caller, message, outgoing).await,

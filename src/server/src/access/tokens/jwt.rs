@@ -22,7 +22,7 @@ use tracing::{info, warn};
 use super::Login;
 use super::keys::Keys;
 use crate::access::sessions::{Credential, Session, unix_secs};
-use crate::config::Jwt;
+use quorate_config::Jwt;
 
 /// The contents of the key files.
 type Files = (Option<Vec<u8>>, Option<Vec<u8>>);

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tracing::warn;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::config::SignMethod;
+use quorate_config::SignMethod;
 
 /// The keys of one set of files.
 pub struct Keys {

@@ -17,7 +17,7 @@ pub async fn member_list(member: &Arc<Member>, caller: Caller<'_>, message: Byte
     if request.linearizable {
         member.linearize().await?;
     }
-    let members = member.store.members();
+    let members = member.node.members();
     access::recheck(member, caller, Method::ClusterMemberList, &request, &principal)?;
     reply(&pb::MemberListResponse {
         header: header(member),

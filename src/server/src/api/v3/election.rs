@@ -1,6 +1,6 @@
 //! The election service: the first in a [queue](super::wait_queue) leads, and its value is its proclamation.
 
-use super::wait_queue::{self, Queue, QueueEntry, hold_lease, without_code};
+use super::wait_queue::{self, LeaseState, Queue, QueueEntry, lease_or_new, while_renewing, without_code};
 use super::{decode, decode_streamed, reply, require_leader};
 use crate::access;
 use crate::member::Member;
@@ -41,12 +41,13 @@ pub async fn proclaim(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
     let request: pb::ProclaimRequest = decode(member, caller, Method::ElectionProclaim, message)?;
     let leader = request.leader.ok_or(Error::LeaderFieldMissing)?;
     let proclaimed = async {
-        let lease = hold_lease(member, caller, leader.lease).await?;
+        let lease = lease_or_new(member, caller, leader.lease).await?;
         let put = etcd::PutRequest::new(leader.key.clone(), request.value, lease);
         let leads = etcd::Compare::created_at(leader.key, leader.rev);
         let txn = wait_queue::txn(Some(leads), vec![put.into()]);
-        let response = wait_queue::write(member, caller, txn).await?;
-        if response.succeeded {
+        let write = wait_queue::write(member, caller, txn);
+        let (response, lease_state) = while_renewing(member, caller, leader.lease, write).await?;
+        if response.succeeded && lease_state != LeaseState::Ended {
             Ok(response.header)
         } else {
             Err(Error::ElectionNotLeader.into())

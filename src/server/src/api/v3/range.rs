@@ -3,8 +3,6 @@
 use super::chunked_response::{ChunkedResponse, WHOLE_BYTES};
 use super::decode_command;
 use crate::access;
-use crate::activity::scope;
-use crate::latency::record;
 use crate::member::Member;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -13,6 +11,8 @@ use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
 use quorate_runtime::memory_budget::Reserved;
 use quorate_store::command::Principal;
 use quorate_store::{Piece, RangeResult, ReadPace, Selection, validate};
+use quorate_telemetry::activity::scope;
+use quorate_telemetry::latency::record;
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{self as pb, range_request::SortOrder, range_request::SortTarget};

@@ -12,8 +12,8 @@ const REQUEST_OVERHEAD: usize = 8;
 impl Member {
     /// Checks a request of `encoded` bytes against `--max-request-bytes`. As in etcd, the name of its user counts.
     pub fn check_size(&self, encoded: usize, principal: &Principal) -> Result<(), Status> {
-        // etcd's request ids begin with the low 16 bits of the member id, so their varint may be one byte longer.
-        let id = prost::encoding::encoded_len_varint((self.id.0 & 0xffff) << 48);
+        // etcd's request ids are the low 16 bits of the member id, followed by 48 bits of time and count.
+        let id = prost::encoding::encoded_len_varint((self.id.0 << 48) | 0xffff_ffff_ffff);
         let user = match principal {
             Principal::User { name, auth_revision } => {
                 // A tag and a length before the name, and a tag before the revision.

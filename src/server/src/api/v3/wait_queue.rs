@@ -10,7 +10,7 @@
 //! place, and a caller that retries with the same lease keeps it. The steps are ordinary requests with the permissions
 //! of the caller. Waiting costs nothing, because each caller watches only two keys.
 
-use super::{kv, lease, range};
+use super::{keep_alive, kv, lease, range};
 use crate::access;
 use crate::member::Member;
 use bytes::Bytes;
@@ -110,8 +110,8 @@ impl<'a> QueueEntry<'a> {
         lease: i64,
         value: Bytes,
     ) -> Result<QueueEntry<'a>, Status> {
-        let has_own_lease = lease == 0;
-        let lease = hold_lease(member, caller, lease).await?;
+        let given_lease = lease;
+        let lease = lease_or_new(member, caller, lease).await?;
         let queue = Queue::of(name);
         let mut entry = QueueEntry {
             member,
@@ -119,14 +119,17 @@ impl<'a> QueueEntry<'a> {
             key: [&queue.prefix[..], &hex(lease)].concat().into(),
             queue,
             lease,
-            has_own_lease,
+            has_own_lease: given_lease == 0,
             created: 0,
             written: 0,
             header: pb::ResponseHeader::default(),
             is_first: false,
             is_kept: false,
         };
-        entry.enter(value).await?;
+        let ((), lease_state) = while_renewing(member, caller, given_lease, entry.enter(value)).await?;
+        if lease_state == LeaseState::Ended {
+            return Err(Error::LeaseNotFound.into());
+        }
         Ok(entry)
     }
 
@@ -219,25 +222,39 @@ impl Drop for QueueEntry<'_> {
     }
 }
 
-/// The lease for an entry: the caller's, renewed once, or a new one.
-pub async fn hold_lease(member: &Arc<Member>, caller: Caller<'_>, lease: i64) -> Result<i64, Status> {
+/// The lease for an entry: the caller's, or a new one.
+pub async fn lease_or_new(member: &Arc<Member>, caller: Caller<'_>, lease: i64) -> Result<i64, Status> {
     if lease == 0 {
         let grant = pb::LeaseGrantRequest { ttl: TTL_SECS, id: 0 };
         let principal = access::check(member, caller, Method::LeaseGrant, &grant)?;
         return Ok(lease::granted(member, &principal, grant).await?.id);
     }
-    // If the lease can't be renewed, the next step fails with the reason.
-    if access::check(
-        member,
-        caller,
-        Method::LeaseKeepAlive,
-        &pb::LeaseKeepAliveRequest { id: lease },
-    )
-    .is_ok()
-    {
-        let _ = lease::renewed(member, lease, member.node.barrier().arrival()).await;
-    }
     Ok(lease)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LeaseState {
+    /// It had expired or was revoked, so the key is deleted even if the write has succeeded.
+    Ended,
+    NotKnownToHaveEnded,
+}
+
+/// Runs `write`, and renews the caller's lease once, unless that is 0. As in etcd, the write does not wait for the
+/// renewal, and stands if the renewal fails.
+pub async fn while_renewing<T>(
+    member: &Member,
+    caller: Caller<'_>,
+    lease: i64,
+    write: impl Future<Output = Result<T, Status>>,
+) -> Result<(T, LeaseState), Status> {
+    let renewal = async {
+        if lease != 0 && matches!(keep_alive::renew_one(member, caller, lease).await, Ok(None)) {
+            return Ok(LeaseState::Ended);
+        }
+        Ok::<_, Status>(LeaseState::NotKnownToHaveEnded)
+    };
+    // Boxed, because a caller that waits in the queue would otherwise keep their memory.
+    tokio::try_join!(Box::pin(write), Box::pin(renewal))
 }
 
 /// Waits until one of the keys has been deleted after `revision`, or may have been.

@@ -7,13 +7,15 @@
 //! A stream that was opened before `auth enable` has no token, even if its client has a password. Clients take a
 //! cancelled watcher as final. So such a stream ends with `Unavailable` instead, which makes them log in and resume
 //! their watchers.
+//!
+//! The hub follows changes of permissions, but would not notice that a token had been revoked before the stream began.
+//! So a follower catches up after it has created the first watcher, and holds the events back until it has authorized
+//! its watchers again. If that fails, the stream ends in the same way.
 
+use super::read_ahead::ReadAhead;
 use super::require_leader;
 use crate::access;
-use crate::activity::scope;
-use crate::activity::traffic::prefix_of;
 use crate::member::Member;
-use crate::metrics::operation_counts::{StreamApi, WatchResponseKind};
 use crate::tenants::watchers::StreamPermits;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -21,6 +23,9 @@ use prost::Message;
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing};
 use quorate_store::command::Principal;
 use quorate_store::watch::{Client, Header, Response, Segments, WatchStream};
+use quorate_telemetry::activity::scope;
+use quorate_telemetry::activity::traffic::prefix_of;
+use quorate_telemetry::metrics::operation_counts::{StreamApi, WatchResponseKind};
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use quorate_types::{Code, Error, Status};
@@ -28,9 +33,14 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
+use tokio::sync::SetOnce;
 
 /// Responses that are ready at the same time are sent together, up to about this size.
 const BATCH_BYTES: usize = 16 << 10;
+
+/// A stream keeps this many requests of up to this size until its login is confirmed. Further ones wait for that.
+const UNCONFIRMED_MAX: usize = 256;
+const UNCONFIRMED_REQUEST_BYTES: usize = 1 << 10;
 
 /// Serves one stream until the client ends it. If the client only closes its sending side, its watchers keep running.
 pub async fn serve(
@@ -39,11 +49,13 @@ pub async fn serve(
     incoming: Incoming,
     outgoing: Outgoing,
 ) -> Result<(), Status> {
-    // The hub follows changes of permissions, but would not notice that the token had been revoked already.
-    if caller.token().is_some() && access::may_lag(member) {
-        access::catch_up(member).await;
-    }
-    let predates_auth = AtomicBool::new(member.store.auth_revision().is_none());
+    let may_be_revoked = caller.token().is_some() && access::may_lag(member);
+    let login = Login {
+        unconfirmed: Mutex::default(),
+        has_watcher: SetOnce::new(),
+        predates_auth: AtomicBool::new(member.store.auth_revision().is_none()),
+        confirmed: SetOnce::new_with((!may_be_revoked).then_some(())),
+    };
     let mut stream = member.hub.stream();
     stream.set_client(Client {
         user: Bytes::copy_from_slice(caller.name()),
@@ -54,9 +66,44 @@ pub async fn serve(
     let permits = Mutex::default();
     // Requests and responses are handled independently, so a client that does not read can still cancel.
     tokio::select! {
-        ended = requests(member, caller, &stream, &predates_auth, &prefix, &permits, incoming) => ended,
-        ended = responses(member, caller, &stream, &predates_auth, &prefix, &permits, outgoing) => ended,
+        ended = requests(member, caller, &stream, &login, &prefix, &permits, incoming) => ended,
+        Err(outdated) = login.confirm(member, caller), if may_be_revoked => Err(outdated),
+        ended = responses(member, caller, &stream, &login, &prefix, &permits, outgoing) => ended,
         lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
+    }
+}
+
+/// What a stream knows about its caller's credentials.
+struct Login {
+    predates_auth: AtomicBool,
+    /// The watchers that this member has authorized before it has caught up.
+    unconfirmed: Mutex<Vec<pb::WatchCreateRequest>>,
+    has_watcher: SetOnce<()>,
+    /// Set once the stream may send events.
+    confirmed: SetOnce<()>,
+}
+
+impl Login {
+    /// Keeps an authorized watcher for [`Login::confirm`]. Returns false if the stream must keep no more.
+    fn keep_unconfirmed(&self, create: &pb::WatchCreateRequest) -> bool {
+        if self.confirmed.initialized() {
+            return true;
+        }
+        let _ = self.has_watcher.set(());
+        let mut unconfirmed = self.unconfirmed.lock();
+        unconfirmed.push(create.clone());
+        unconfirmed.len() < UNCONFIRMED_MAX && create.encoded_len() <= UNCONFIRMED_REQUEST_BYTES
+    }
+
+    /// Catches up once the stream has a watcher, and authorizes the watchers again that it has created by then.
+    async fn confirm(&self, member: &Member, caller: Caller<'_>) -> Result<(), Status> {
+        self.has_watcher.wait().await;
+        Box::pin(access::catch_up(member)).await;
+        for create in std::mem::take(&mut *self.unconfirmed.lock()) {
+            access::check(member, caller, Method::Watch, &create).map_err(|_| login_outdated())?;
+        }
+        let _ = self.confirmed.set(());
+        Ok(())
     }
 }
 
@@ -67,57 +114,76 @@ async fn requests(
     member: &Member,
     caller: Caller<'_>,
     stream: &Mutex<WatchStream>,
-    predates_auth: &AtomicBool,
+    login: &Login,
     prefix: &Prefix,
     permits: &Mutex<StreamPermits>,
-    mut incoming: Incoming,
+    incoming: Incoming,
 ) -> Result<(), Status> {
+    // A refusal is a response, because the stream's other watchers continue.
+    let create_or_refuse = |create: pb::WatchCreateRequest, mut authorized: Result<Principal, Status>| {
+        if let Ok(principal @ Principal::Unnamed) = &mut authorized {
+            login.predates_auth.store(true, Ordering::Relaxed);
+            *principal = access::future_principal(member, caller);
+        }
+        let tenant = member
+            .tenant(caller.name(), caller.address())
+            .filter(|_| authorized.is_ok());
+        let permit = tenant.map(|tenant| tenant.open_watcher(member, &create));
+        if let Some(Err(refusal)) = &permit {
+            authorized = Err(refusal.clone());
+        }
+        permits.lock().request(permit.and_then(Result::ok));
+        member
+            .activity
+            .streamed(caller, Some(&create), authorized.as_ref().err());
+        let mut stream = stream.lock();
+        match authorized {
+            Ok(principal) => {
+                let own = prefix_of(scope::of_range(&create.key, &create.range_end));
+                let mut shared = prefix.lock();
+                *shared = Some(scope::common(own, shared.as_deref().unwrap_or(own)).into());
+                stream.set_principal(principal);
+                stream.create(create);
+            }
+            Err(refused) => stream.refuse(refused),
+        }
+    };
+    let mut incoming = ReadAhead::new(incoming, None);
     loop {
         poll_fn(|cx| stream.lock().poll_ready(cx)).await;
-        let received = incoming.message().await;
+        let received = incoming.batch().await;
         let received = received.inspect_err(|error| member.counts.receive_failed(StreamApi::Watch, error));
-        let Some(message) = received? else {
+        let Some(batch) = received? else {
             return std::future::pending().await;
         };
-        let request = pb::WatchRequest::decode(message).map_err(transport::bad_stream_message)?;
-        match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => {
-                // A refusal is a response, because the stream's other watchers continue.
-                let mut authorized = access::admit(member, caller, Method::Watch, &create).await;
-                if let Ok(principal @ Principal::Unnamed) = &mut authorized {
-                    predates_auth.store(true, Ordering::Relaxed);
-                    *principal = access::future_principal(member, caller);
-                }
-                let tenant = member
-                    .tenant(caller.name(), caller.address())
-                    .filter(|_| authorized.is_ok());
-                let permit = tenant.map(|tenant| tenant.open_watcher(member, &create));
-                if let Some(Err(refusal)) = &permit {
-                    authorized = Err(refusal.clone());
-                }
-                permits.lock().request(permit.and_then(Result::ok));
-                member
-                    .activity
-                    .streamed(caller, Some(&create), authorized.as_ref().err());
-                let mut stream = stream.lock();
-                match authorized {
-                    Ok(principal) => {
-                        let own = prefix_of(scope::of_range(&create.key, &create.range_end));
-                        let mut shared = prefix.lock();
-                        *shared = Some(scope::common(own, shared.as_deref().unwrap_or(own)).into());
-                        stream.set_principal(principal);
-                        stream.create(create);
+        // A refusal counts only after this member has caught up. Once is enough for requests that have all arrived.
+        let mut has_caught_up = false;
+        for message in batch.messages {
+            poll_fn(|cx| stream.lock().poll_ready(cx)).await;
+            let request = pb::WatchRequest::decode(message).map_err(transport::bad_stream_message)?;
+            match request.request_union {
+                Some(RequestUnion::CreateRequest(create)) => {
+                    let check = || access::check(member, caller, Method::Watch, &create);
+                    let mut authorized = check();
+                    if !has_caught_up && authorized.as_ref().is_err_and(Status::is_auth_error) {
+                        incoming.during(Box::pin(access::catch_up(member))).await;
+                        has_caught_up = true;
+                        authorized = check();
                     }
-                    Err(refused) => stream.refuse(refused),
+                    let has_room = authorized.is_err() || login.keep_unconfirmed(&create);
+                    create_or_refuse(create, authorized);
+                    if !has_room {
+                        login.confirmed.wait().await;
+                    }
                 }
+                Some(RequestUnion::CancelRequest(cancel)) => {
+                    // At once, because a client at its limit may create the next watcher before it has the response.
+                    permits.lock().cancel(cancel.watch_id);
+                    stream.lock().cancel(cancel.watch_id);
+                }
+                Some(RequestUnion::ProgressRequest(_)) => stream.lock().progress(),
+                None => {}
             }
-            Some(RequestUnion::CancelRequest(cancel)) => {
-                // At once, because a client at its limit may create the next watcher before it has the response.
-                permits.lock().cancel(cancel.watch_id);
-                stream.lock().cancel(cancel.watch_id);
-            }
-            Some(RequestUnion::ProgressRequest(_)) => stream.lock().progress(),
-            None => {}
         }
     }
 }
@@ -126,7 +192,7 @@ async fn responses(
     member: &Member,
     caller: Caller<'_>,
     stream: &Mutex<WatchStream>,
-    predates_auth: &AtomicBool,
+    login: &Login,
     prefix: &Prefix,
     permits: &Mutex<StreamPermits>,
     mut outgoing: Outgoing,
@@ -136,16 +202,29 @@ async fn responses(
         let Some(first) = poll_fn(|cx| stream.lock().poll_next(cx)).await else {
             return Err(Error::Stopped.into());
         };
+        if first.events_len() > 0 && !login.confirmed.initialized() {
+            login.confirmed.wait().await;
+        }
+        // Events may be ready behind a response that has none.
+        let batch_bytes = if login.confirmed.initialized() { BATCH_BYTES } else { 0 };
         let header = Header {
             cluster_id: member.cluster.0,
             member_id: member.id.0,
             raft_term: member.node.term(),
         };
-        let needs_login = |response: &Response| response.is_forbidden() && predates_auth.load(Ordering::Relaxed);
+        let needs_login = |response: &Response| response.is_forbidden() && login.predates_auth.load(Ordering::Relaxed);
         if needs_login(&first) {
             return Err(login_required());
         }
-        let ready = write_ready(first, stream, &mut permits.lock(), &header, &mut segments, needs_login);
+        let ready = write_ready(
+            first,
+            stream,
+            &mut permits.lock(),
+            &header,
+            &mut segments,
+            batch_bytes,
+            needs_login,
+        );
         member.activity.sent(caller, prefix.lock().as_deref(), segments.len());
         let begun = Instant::now();
         let sent = outgoing.send_framed(segments.take(), ready.count).await;
@@ -164,6 +243,13 @@ fn login_required() -> Status {
     Status::new(
         Code::Unavailable,
         "etcdserver: authentication was enabled after this watch began; log in and watch again",
+    )
+}
+
+fn login_outdated() -> Status {
+    Status::new(
+        Code::Unavailable,
+        "etcdserver: users or roles changed as this watch began; log in and watch again",
     )
 }
 
@@ -203,13 +289,14 @@ fn write_ready(
     permits: &mut StreamPermits,
     header: &Header,
     out: &mut Segments,
+    batch_bytes: usize,
     needs_login: impl Fn(&Response) -> bool,
 ) -> Ready {
     let mut ready = Ready::default();
     permits.observe(&first);
     ready.add(first, header, out);
     let mut stream = stream.lock();
-    while out.len() < BATCH_BYTES
+    while out.len() < batch_bytes
         && let Some(next) = stream.try_next()
     {
         if needs_login(&next) {
@@ -302,6 +389,7 @@ mod tests {
                     &mut StreamPermits::default(),
                     &Header::default(),
                     &mut out,
+                    BATCH_BYTES,
                     |_| false,
                 );
                 let bytes = out.take().concat();

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 use super::{Jwt, Keys, Login, Session, WebTokens, unix_secs};
-use crate::config::SignMethod;
+use quorate_config::SignMethod;
 
 static TOKENS: LazyLock<WebTokens> = LazyLock::new(|| WebTokens {
     settings: Jwt {

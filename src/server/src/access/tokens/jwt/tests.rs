@@ -7,7 +7,7 @@ use aws_lc_rs::signature::{self as algorithms, EcdsaKeyPair, Ed25519KeyPair, Key
 use tempfile::TempDir;
 
 use super::*;
-use crate::config::SignMethod;
+use quorate_config::SignMethod;
 
 const LOGIN: Login<'_> = Login {
     user: "alice",

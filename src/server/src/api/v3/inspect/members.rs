@@ -18,9 +18,9 @@ use quorate_types::{KeyRange, Status};
 use super::super::{decode_command, reply};
 use super::{ask_members, limit, restrictions};
 use crate::access;
-use crate::activity::traffic::{self, ROWS_MAX};
-use crate::latency::bottlenecks;
 use crate::member::Member;
+use quorate_telemetry::activity::traffic::{self, ROWS_MAX};
+use quorate_telemetry::latency::bottlenecks;
 
 const WATCHERS_MAX: usize = 100;
 const WATCHERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -105,7 +105,7 @@ async fn all_parts(
         };
         (status, part.activity)
     };
-    let mut parts = join_all(member.store.members().into_iter().map(ask)).await;
+    let mut parts = join_all(member.node.members().into_iter().map(ask)).await;
     parts.sort_by_cached_key(|(status, _)| (status.name.len(), status.name.clone()));
     parts
 }
