@@ -6,8 +6,8 @@
 mod periodic;
 mod revision;
 
-use crate::config::AutoCompaction;
 use crate::member::Member;
+use quorate_config::AutoCompaction;
 use quorate_store::command::Command;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Error, Status};

@@ -8,18 +8,10 @@ use quorate_raft::Node;
 use quorate_types::{Code, Error, Status};
 use tokio::time::sleep;
 
-use crate::latency::conditions::HUNG_SYNC;
 use crate::member::Member;
+use quorate_telemetry::latency::conditions::{HUNG_SYNC, own_hang};
 
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The error that says what hangs on this member. With `--wal-dir`, the log and the store have different disks.
-pub fn own_hang(node: &Node) -> Option<Error> {
-    if node.sync_pending_for() >= HUNG_SYNC {
-        return Some(Error::LogHangs);
-    }
-    (node.store().commit_pending_for() >= HUNG_SYNC).then_some(Error::StoreHangs)
-}
 
 /// The members whose log hangs, this one included.
 pub fn with_hanging_log(member: &Member) -> BTreeSet<u64> {

@@ -2,18 +2,12 @@
 //! every response.
 
 use crate::access::authentication::Users;
-use crate::activity::Activity;
-use crate::bootstrap::Identity;
-use crate::latency::Latency;
-use crate::latency::record::{BarrierTimer, CommandTimer, waiting};
-use crate::latency::steps::Step;
-use crate::metrics::operation_counts::Counts;
-use crate::metrics::requests::End;
-use crate::peer::handshake::Handshake;
 use crate::quota::NospaceProposal;
 use crate::quota::memory::MemoryQuota;
 use crate::request_limits::RequestLimits;
 use crate::tenants::Tenants;
+use quorate_cluster::bootstrap::Identity;
+use quorate_cluster::peer::handshake::Handshake;
 use quorate_raft::proposer::Proposed;
 use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};
@@ -23,6 +17,12 @@ use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::pause_detection;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::{Reservation, Store};
+use quorate_telemetry::activity::Activity;
+use quorate_telemetry::latency::Latency;
+use quorate_telemetry::latency::record::{BarrierTimer, CommandTimer, waiting};
+use quorate_telemetry::latency::steps::Step;
+use quorate_telemetry::metrics::operation_counts::Counts;
+use quorate_telemetry::metrics::requests::End;
 use quorate_types::proto::etcdserverpb::{AlarmType, ResponseHeader};
 use quorate_types::proto::quorate::{AlarmSet, ClusterInit};
 use quorate_types::{ClusterId, Error, MemberId, Revision, Status};
@@ -55,6 +55,9 @@ pub fn refuse_if_stale() -> Result<(), Error> {
 
 /// Memory that a pending command takes besides its own bytes: its call, its waiter and its place in a batch.
 const COMMAND_BYTES: usize = 1 << 10;
+
+/// Room for about 50,000 keepalives.
+const KEEPALIVE_BYTES: usize = 4 << 20;
 
 /// How many long range reads run at a time. They are bound by CPU and memory bandwidth, which writes need, too.
 const LARGE_READS: usize = 4;
@@ -94,6 +97,8 @@ pub struct Member {
     pub memory: Budget,
     /// Memory for writes between their arrival and their response.
     writes: Budget,
+    /// Memory for the keepalives that wait on streams with many leases, in bytes.
+    pub keepalive_bytes: Semaphore,
     /// Permits for long range reads, which run on the blocking pool.
     pub large_reads: Arc<Semaphore>,
     /// Permits for calls of the service `Inspect` that ask other members.
@@ -155,6 +160,7 @@ impl Member {
             backup_time_ms: AtomicI64::new(0),
             memory: Budget::new(plan.responses),
             writes: Budget::new(plan.writes),
+            keepalive_bytes: Semaphore::new(KEEPALIVE_BYTES),
             large_reads,
             inspections: Arc::new(Semaphore::new(INSPECTIONS)),
             defragmentation: Arc::default(),
@@ -166,7 +172,7 @@ impl Member {
 
     /// A learner has no vote and serves only a few kinds of requests.
     pub fn is_learner(&self) -> bool {
-        self.store.is_learner(self.id)
+        self.node.is_learner(self.id.0)
     }
 
     /// A response header with the given revision and the current term.
@@ -298,13 +304,7 @@ impl Member {
         }
         let connected = self.node.connected(ago);
         let is_connected = match self.node.leader() {
-            Some(leader) if leader == self.id.0 => {
-                let voters = self.store.members().into_iter().filter(|member| !member.is_learner);
-                let (reachable, all) = voters.fold((0, 0), |(reachable, all), voter| {
-                    (reachable + usize::from(connected.contains(&voter.id)), all + 1)
-                });
-                reachable > all / 2
-            }
+            Some(leader) if leader == self.id.0 => self.node.is_quorum(|id| connected.contains(&id)),
             Some(leader) => connected.contains(&leader),
             None => true,
         };

@@ -2,9 +2,8 @@
 //! applied. This module checks what the table can't know: whether the URLs are valid, which members are connected and
 //! can sync, and whether a learner has caught up.
 //!
-//! A call returns when its change is applied to the table. It does not wait for the process of the member that it
-//! concerns, because raft's voters follow the table later. Only a removal waits, for a limited time, until raft no
-//! longer counts the member.
+//! A call returns when its change is applied to the table. Raft's voters follow the table later. A promotion waits
+//! for that, and a removal does so for a limited time. An addition can't, because the new member has not started yet.
 
 use crate::hanging_disks;
 use crate::member::Member;
@@ -14,6 +13,7 @@ use quorate_types::id_derivation;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate as wire;
 use quorate_types::{Code, Error, MemberId, Status, Url};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tracing::{info, warn};
@@ -32,9 +32,8 @@ pub async fn add(
     let id = id_derivation::added_member_id(peer_urls.iter().map(String::as_str), now.as_secs());
     let strict = member.limits.strict_reconfig;
     if strict {
-        let known = member.store.members();
-        let hanging = hanging_disks::with_hanging_log(member);
-        let steady = &member.node.connected(quorum_checks::STABLE_CONNECTION_TIME) - &hanging;
+        let known = member.node.members();
+        let steady = steady_voters(member);
         if !quorum_checks::is_safe_to_add(&known, &steady) {
             // If too few voters have started, etcd returns that error even if the cluster is unhealthy too. Applying
             // the change would fail with the same error.
@@ -68,10 +67,10 @@ pub async fn add(
 pub async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Result<Vec<pb::Member>, Status> {
     let strict = member.limits.strict_reconfig;
     if strict {
-        let known = member.store.members();
+        let known = member.node.members();
         let now = member.node.connected(Duration::ZERO);
         let hanging = hanging_disks::with_hanging_log(member);
-        let steady = &member.node.connected(quorum_checks::STABLE_CONNECTION_TIME) - &hanging;
+        let steady = steady_voters(member);
         if !hanging.contains(&id) && !quorum_checks::is_safe_to_remove(&known, id, member.id.0, &now, &steady) {
             return Err(unhealthy(!quorum_checks::may_remove(known.iter(), id)));
         }
@@ -89,6 +88,14 @@ pub async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Res
         warn!("member-id" = %MemberId(id), "the removed member still counts for the quorum until a majority responds");
     }
     Ok(members)
+}
+
+/// The members that a quorum can rely on.
+fn steady_voters(member: &Member) -> BTreeSet<u64> {
+    let hanging = hanging_disks::with_hanging_log(member);
+    let mut steady = member.node.connected(quorum_checks::STABLE_CONNECTION_TIME);
+    steady.retain(|id| member.node.has_vote(*id) && !hanging.contains(id));
+    steady
 }
 
 pub async fn update(
@@ -118,18 +125,32 @@ async fn try_promote(member: &Arc<Member>, principal: &Principal, id: u64) -> Re
     // Read the current table first. In an outdated one the learner may be missing, and then the check below would be
     // skipped.
     member.linearize().await?;
-    let hangs = hanging_disks::with_hanging_log(member).contains(&id);
-    if member.store.is_learner(MemberId(id)) && (hangs || !member.is_in_sync(id).await?) {
-        return Err(Error::MemberLearnerNotReady.into());
+    let is_learner = |listed: &pb::Member| listed.id == id && listed.is_learner;
+    let learner = member.node.members().into_iter().find(is_learner);
+    if let Some(learner) = &learner {
+        let hangs = hanging_disks::with_hanging_log(member).contains(&id);
+        if hangs || !quorum_checks::is_started(learner) || !member.is_in_sync(id).await? {
+            return Err(Error::MemberLearnerNotReady.into());
+        }
     }
     let strict = member.limits.strict_reconfig;
     let promote = Command::MemberPromote(wire::MemberPromote { id, strict });
-    change(member, principal, promote).await
+    match change(member, principal, promote).await {
+        Ok(_) => {}
+        // The table had it as a voter already, for example after a promotion that timed out.
+        Err(error) if learner.is_some() && error.is(Error::MemberNotLearner) => {}
+        Err(error) => return Err(error),
+    }
+    match tokio::time::timeout(member.limits.request_timeout, member.node.wait_for_vote(id)).await {
+        Ok(true) => Ok(member.node.members()),
+        Ok(false) => Err(Error::Stopped.into()),
+        Err(_) => Err(Error::Timeout.into()),
+    }
 }
 
 async fn change(member: &Arc<Member>, principal: &Principal, command: Command) -> Result<Vec<pb::Member>, Status> {
     match member.propose(principal, &command).await?.result? {
-        Reply::Members(members) => Ok(members),
+        Reply::Members(members) => Ok(member.node.with_true_roles(members)),
         _ => Err(Status::new(Code::Internal, "the reply does not match the command")),
     }
 }

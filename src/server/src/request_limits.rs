@@ -1,6 +1,6 @@
 //! The settings that request handlers need.
 
-use crate::config::{Config, STOP_GRPC_SERVICE_ON_DEFRAG};
+use quorate_config::{Config, STOP_GRPC_SERVICE_ON_DEFRAG};
 use std::time::Duration;
 
 /// The configured limits of requests.

@@ -46,11 +46,11 @@ mod stop_wait;
 mod systemd;
 mod watch_hub;
 
-use crate::config::{self, ClusterState, Config, Exit, Loaded};
 use crate::integrity::quarantine;
 use anyhow::Context;
 use failure::Failure;
 use pending_open::Opening;
+use quorate_config::{self as config, ClusterState, Config, Exit, Loaded};
 use quorate_datadir::{DataDir, OpenError};
 use quorate_runtime::error_chain::with_causes;
 use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Level, Record, Telemetry};

@@ -28,8 +28,9 @@ use quorate_types::proto::inspectpb::OverviewRequest;
 use quorate_types::{Code, Status};
 
 use super::gateway::{self, Gateway, refusal};
-use super::v2::{FromConsole, Page, V2};
+use super::v2::{Page, V2};
 use crate::access::{self, v2::V3User};
+use quorate_telemetry::activity::v2::FromConsole;
 
 pub const PREFIX: &str = "/console";
 const API: &str = "/console/api";
@@ -79,7 +80,7 @@ impl Console {
         let method = gateway::method(request.uri().path()).filter(|method| method.kind() == Kind::Unary);
         match method {
             None => refusal(&Status::new(Code::NotFound, "Not Found")),
-            Some(method) if is_read_only && !access::only_reads(method) && method != Method::AuthAuthenticate => {
+            Some(method) if is_read_only && !method.only_reads() && method != Method::AuthAuthenticate => {
                 self.deny(request, peer, IS_READ_ONLY).await
             }
             Some(_) => self.gateway.call(request, peer.clone(), context).await,

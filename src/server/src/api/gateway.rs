@@ -51,9 +51,9 @@ use self::request::Decoder;
 use self::response::{StreamedBody, json, refuse, refuse_stream};
 use super::ops::node_state::State;
 use super::v3::Services;
-use crate::latency::record::Record;
-use crate::latency::steps::Step;
 use crate::member::Member;
+use quorate_telemetry::latency::record::Record;
+use quorate_telemetry::latency::steps::Step;
 
 pub use self::call::context;
 pub use self::response::refuse as refusal;

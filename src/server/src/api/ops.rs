@@ -31,8 +31,8 @@ use quorate_edge::http::{HttpService, gzip};
 use quorate_types::version::ETCD_VERSION;
 
 use self::node_state_trait::{NodeState, Probe};
-use crate::bootstrap::auto::peer_status;
-use crate::bootstrap::conversion;
+use quorate_cluster::bootstrap::auto::peer_status;
+use quorate_cluster::bootstrap::conversion;
 
 /// Produces the page of `/metrics`: its content type and its bytes.
 pub type MetricsPage = Arc<dyn Fn() -> (String, Bytes) + Send + Sync>;

@@ -47,19 +47,15 @@ use self::clock::ClockOffset;
 use self::form::{Plus, shown, unescape};
 use self::waiters::Waiters;
 use crate::access::v2::{V2Caller, V2Requirement};
-use crate::activity::v2::Tracked;
 use crate::api::ops::node_state::State;
-use crate::latency::record;
 use crate::member::Member;
-use crate::metrics::peers::Peers;
-use crate::metrics::v2_keys::KeyCounts;
+use quorate_telemetry::activity::v2::Tracked;
+use quorate_telemetry::latency::record;
+use quorate_telemetry::metrics::peers::Peers;
+use quorate_telemetry::metrics::v2_keys::KeyCounts;
 
 /// All paths of the API begin with this.
 pub const PREFIX: &str = "/v2";
-
-/// Marks a request of the console.
-#[derive(Clone)]
-pub struct FromConsole;
 
 /// Limits the listing of a directory, for the console.
 #[derive(Clone)]

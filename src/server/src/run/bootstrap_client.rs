@@ -1,11 +1,11 @@
 //! The client with which a member without readable data queries DNS, the discovery service, and other members.
 
 use crate::api::ops::node_state::State;
-use crate::bootstrap::Sources;
-use crate::bootstrap::discovery;
-use crate::bootstrap::peers::http::HttpPeers;
-use crate::peer::dial::Dialer;
 use anyhow::Context;
+use quorate_cluster::bootstrap::Sources;
+use quorate_cluster::bootstrap::discovery;
+use quorate_cluster::bootstrap::peers::http::HttpPeers;
+use quorate_cluster::peer::dial::Dialer;
 use quorate_datadir::addresses::{RESOLVE_TIMEOUT, system_resolve};
 use std::sync::Arc;
 use tokio::runtime::Handle;

@@ -1,8 +1,8 @@
 //! The limits of connections and their streams, computed from the settings and the memory plan.
 
 use super::descriptors;
-use crate::config::Config;
 use anyhow::Context;
+use quorate_config::Config;
 use quorate_edge::listen::ListenLimits;
 use quorate_edge::{admission, rpc};
 use quorate_runtime::memory_plan::Plan;

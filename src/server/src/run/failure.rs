@@ -1,6 +1,6 @@
 //! Why a start has failed.
 
-use crate::bootstrap;
+use quorate_cluster::bootstrap;
 use quorate_datadir::OpenError;
 
 #[derive(Debug, thiserror::Error)]

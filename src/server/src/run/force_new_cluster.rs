@@ -11,8 +11,8 @@
 
 use super::stop_signals::StopReason;
 use crate::member::Member;
-use crate::peer::handshake::Contact;
 use anyhow::{Context, bail};
+use quorate_cluster::peer::handshake::Contact;
 use quorate_datadir::DataDir;
 use quorate_raft::log_store::force_sole_voter;
 use quorate_store::command::Command;
@@ -160,7 +160,7 @@ pub(super) async fn finish(member: &Arc<Member>) -> anyhow::Result<()> {
     // The end of the log may have added members.
     member.handshake.lineage.fork(others(member), true)?;
     let own = member.id.0;
-    if member.is_learner() {
+    if member.store.is_learner(member.id) {
         let promote = MemberPromote { id: own, strict: false };
         apply(member, Command::MemberPromote(promote)).await?;
     }

@@ -1,18 +1,18 @@
 //! Registers the metrics, and creates the observers through which the member's parts report to them.
 
 use super::stop_signals::Reporter;
-use crate::activity::Activity;
 use crate::api::ops::node_state::State;
-use crate::config::{ClusterState, Config, Gates, MetricsLevel};
-use crate::latency::Latency;
-use crate::latency::conditions::Conditions;
-use crate::metrics::v2_keys::KeyCounts;
-use crate::metrics::{
-    self, applied_commands::Applied, disk::Disk, operation_counts::Counts, peers::Peers, requests::Slow, rpc::Rpc,
-};
+use quorate_config::{ClusterState, Config, Gates, MetricsLevel};
 use quorate_datadir::DataDir;
 use quorate_runtime::logging::Telemetry;
 use quorate_runtime::metrics::{Page, Registry, Source};
+use quorate_telemetry::activity::Activity;
+use quorate_telemetry::latency::Latency;
+use quorate_telemetry::latency::conditions::Conditions;
+use quorate_telemetry::metrics::v2_keys::KeyCounts;
+use quorate_telemetry::metrics::{
+    self, applied_commands::Applied, disk::Disk, operation_counts::Counts, peers::Peers, requests::Slow, rpc::Rpc,
+};
 use std::sync::Arc;
 use tracing::warn;
 

@@ -3,10 +3,10 @@
 
 use super::stop_signals::StopReason;
 use crate::api::ops::node_state::State;
-use crate::bootstrap::startup_status::{DiskLoss, Stage, StartupStatus};
-use crate::config::{ClusterState, Config};
 use crate::member::Member;
 use anyhow::Context;
+use quorate_cluster::bootstrap::startup_status::{DiskLoss, Stage, StartupStatus};
+use quorate_config::{ClusterState, Config};
 use quorate_store::command::Command;
 use quorate_types::proto::quorate::MemberPublish;
 use quorate_types::{Code, Error, Lineage, MemberId, Status};
@@ -69,7 +69,20 @@ pub(super) async fn publish(
     }
     settle_lineage(member);
     info!("member-id" = %member.id, "cluster-id" = %member.cluster, name = config.name, "published local member to cluster");
+    await_vote(member).await;
     Ok(ControlFlow::Continue(()))
+}
+
+/// A member that was added as a voter refuses most requests until it has its vote, which usually takes a moment. If it
+/// takes longer, the member serves as a learner meanwhile, so that operators can see its state.
+async fn await_vote(member: &Member) {
+    if member.store.is_learner(member.id) || !member.is_learner() {
+        return;
+    }
+    let vote = member.node.wait_for_vote(member.id.0);
+    if tokio::time::timeout(member.limits.request_timeout, vote).await.is_err() {
+        warn!("this member has no vote yet, because its log does not keep up; it serves as a learner until it does");
+    }
 }
 
 /// Records the lineage. A member that has none takes that of its leader, or of a peer that serves. Other peers may have

@@ -4,7 +4,7 @@
 //! instead, Kubernetes would restart it with a growing backoff.
 
 use super::exit_by_signal;
-use crate::config::Config;
+use quorate_config::Config;
 use quorate_datadir::DataDir;
 use quorate_os::exec;
 use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Telemetry};

@@ -14,8 +14,8 @@ use quorate_types::{Error, Status, password};
 use tracing::{debug, info, warn};
 
 use crate::access::{self, Secret};
-use crate::config::Config;
 use crate::member::Member;
+use quorate_config::Config;
 
 const ROOT: &str = "root";
 /// Members that start together can undo each other's steps, so each waits a random part of this before it retries.

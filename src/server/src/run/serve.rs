@@ -3,10 +3,10 @@
 use super::start_frontend::Frontend;
 use super::stop_signals::{Events, StopReason};
 use super::{stop_wait, systemd, watch_hub};
-use crate::config::{COMPACT_HASH_CHECK, Config};
 use crate::integrity::{periodic_check, quarantine};
 use crate::member::Member;
 use crate::{access, auto_compaction, defragment, quota};
+use quorate_config::{COMPACT_HASH_CHECK, Config};
 use signal_hook::consts::SIGTERM;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

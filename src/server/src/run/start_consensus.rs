@@ -6,22 +6,20 @@ use super::observers::Observers;
 use super::stop_signals::{Reporter, StopReason};
 use super::{force_new_cluster, watch_hub};
 use crate::access::authentication::Users;
-use crate::activity::Activity;
 use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
 use crate::api::v3;
-use crate::bootstrap::Prepared;
-use crate::bootstrap::peers::id_and_urls;
-use crate::config::{ByteSize, ClusterState, Config};
 use crate::member::{Member, Monitoring};
-use crate::metrics::operation_counts::Counts;
-use crate::peer::dial::Dialer;
-use crate::peer::handshake::{Handshake, Verdict};
-use crate::peer::incoming_state::PeerPort;
-use crate::peer::link::{Links, PeerUrls};
-use crate::peer::local_member::{IsKnown, LocalMember};
 use crate::request_limits::RequestLimits;
 use anyhow::Context;
+use quorate_cluster::bootstrap::Prepared;
+use quorate_cluster::bootstrap::peers::id_and_urls;
+use quorate_cluster::peer::dial::Dialer;
+use quorate_cluster::peer::handshake::{Handshake, Verdict};
+use quorate_cluster::peer::incoming_state::PeerPort;
+use quorate_cluster::peer::link::{Links, PeerUrls};
+use quorate_cluster::peer::local_member::{IsKnown, LocalMember};
+use quorate_config::{ByteSize, ClusterState, Config};
 use quorate_datadir::open::{self, Files};
 use quorate_datadir::{DataDir, InitialMembers, convert};
 use quorate_raft::Node;
@@ -40,6 +38,8 @@ use quorate_store::event::{EventBatch, LeaseEnd};
 use quorate_store::tables::v2::event::Change;
 use quorate_store::watch::Hub;
 use quorate_store::{EventSink, Store};
+use quorate_telemetry::activity::Activity;
+use quorate_telemetry::metrics::operation_counts::Counts;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId};
@@ -278,16 +278,20 @@ impl Starting {
             // commands are still queued.
             queued_bytes: QUEUED_BYTES.min(self.plan.writes * 2),
             unsynced_bytes: self.plan.pending / 2,
+            apply_window: quorate_raft::node::APPLY_WINDOW,
             read_bytes: self.plan.entries,
             level,
         }
     }
 }
 
-/// Lets a test play a member of an older version in a cluster.
+/// Lets a test play a member of an older version in a cluster. Only the feature `testing` reads it.
 const TEST_LEVEL_VARIABLE: &str = "QUORATE_TEST_FEATURE_LEVEL";
 
 pub(super) fn feature_level() -> u32 {
+    if !cfg!(feature = "testing") {
+        return LEVEL_MAX;
+    }
     let played = std::env::var(TEST_LEVEL_VARIABLE)
         .ok()
         .and_then(|level| level.parse().ok());

@@ -16,11 +16,10 @@ use crate::api::v2::V2;
 use crate::api::v2::events::KeyEvents;
 use crate::api::v2::waiters::Waiters;
 use crate::api::v3::Services;
-use crate::config::{Config, ServeDiscovery};
-use crate::metrics::admission::AdmissionMetrics;
-use crate::peer::dial::Dialer;
-use crate::peer::incoming_state::PeerPort;
-use crate::{metrics, tls};
+use quorate_cluster::peer::dial::Dialer;
+use quorate_cluster::peer::incoming_state::PeerPort;
+use quorate_config::tls;
+use quorate_config::{Config, ServeDiscovery};
 use quorate_edge::http::HttpService;
 use quorate_edge::listen::{Gate, GateKey, Server};
 use quorate_edge::rpc::Rpc;
@@ -30,8 +29,13 @@ use quorate_runtime::logging::Telemetry;
 use quorate_runtime::memory_plan::{Limit, Plan};
 use quorate_runtime::metrics::Registry;
 use quorate_store::command::V2_KNOWN;
+use quorate_telemetry::metrics;
+use quorate_telemetry::metrics::admission::AdmissionMetrics;
 use std::sync::Arc;
-use tracing::info;
+use tracing::{info, warn};
+
+/// A large page takes 4 MiB for each size class and thread, which matters only below this memory limit.
+const LARGE_PAGES_FIT_BYTES: u64 = 1 << 30;
 
 /// The parts that face clients and peers. They exist before the member does.
 pub(super) struct Frontend {
@@ -135,6 +139,12 @@ fn plan_memory(config: &Config) -> Plan {
         answers_bytes = plan.responses,
         "planned memory"
     );
+    if plan.limit.bytes < LARGE_PAGES_FIT_BYTES && quorate_allocator::has_large_pages() {
+        warn!(
+            "this build's allocator uses large pages, so values of about 100 KB can exhaust the memory limit: build \
+             it again with CFLAGS=-DMI_ENABLE_LARGE_PAGES=0"
+        );
+    }
     plan
 }
 

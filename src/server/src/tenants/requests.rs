@@ -16,8 +16,8 @@ use quorate_types::proto::quorate::{V2Write, v2_write::Kind};
 
 use super::Tenant;
 use crate::access;
-use crate::activity::wire::{field, fields};
 use crate::member::Member;
+use quorate_telemetry::activity::wire::{field, fields};
 
 /// So many bytes of a request or a response count as one more request.
 const BYTES_PER_REQUEST: usize = 64 << 10;

@@ -6,8 +6,12 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_cluster::bootstrap::peers::http::HttpPeers;
+use quorate_cluster::bootstrap::peers::{Failure, Membership, Peers, Reply};
+use quorate_cluster::peer::dial::{Dialer, Resolver};
+use quorate_config::load;
 use quorate_edge::listen::{Server, Service, bind};
-use quorate_server::internals::{Dialer, Failure, HttpPeers, Membership, Peers, Reply, Resolver, load, ops};
+use quorate_server::internals::ops;
 use quorate_types::ClusterId;
 use quorate_types::Url;
 use quorate_types::proto::etcdserverpb::Member;

@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_cluster::bootstrap::peers::Membership;
+use quorate_cluster::peer::incoming_state::PeerPort;
 use quorate_edge::listen::{Gate, Server, Service, bind};
 use quorate_runtime::metrics::Registry;
 use quorate_server::internals::ops::node_state_trait::{Alarm, Check, NodeState, Probe, ProbeFuture};
 use quorate_server::internals::ops::{self, Ops};
-use quorate_server::internals::{Membership, PeerMetrics, PeerPort};
+use quorate_telemetry::metrics::peers::Peers as PeerMetrics;
 use quorate_types::Error;
 
 pub use crate::wire::*;

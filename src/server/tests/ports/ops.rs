@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use quorate_cluster::bootstrap::peers::Membership;
 use quorate_edge::listen::{Server, Service, bind};
-use quorate_server::internals::Membership;
 use quorate_server::internals::ops;
 use quorate_server::internals::ops::node_state_trait::Alarm;
 use quorate_types::ClusterId;

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_cluster::peer::dial::{Dialer, PeerStream};
+use quorate_config::tls::peer_listeners;
+use quorate_config::{Config, load};
 use quorate_edge::listen::{ListenLimits, Server, Service, bind};
 use quorate_runtime::tls::Alpn;
-use quorate_server::internals::{Config, Dialer, PeerStream, load, ops, peer_listeners};
+use quorate_server::internals::ops;
 use quorate_types::Url;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

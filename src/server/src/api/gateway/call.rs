@@ -10,8 +10,8 @@ use quorate_edge::rpc::call::timeout;
 use quorate_types::{Code, Status};
 use tokio::time::Instant;
 
-use crate::activity::audit::FORWARDING_HEADERS;
-use crate::latency::spans;
+use quorate_telemetry::activity::audit::FORWARDING_HEADERS;
+use quorate_telemetry::latency::spans;
 
 /// Headers with this prefix become metadata without it.
 const METADATA: &str = "grpc-metadata-";

@@ -12,8 +12,8 @@ use quorate_types::{ClusterId, MemberId};
 use serde::Serialize;
 
 use super::Ops;
-use crate::bootstrap::startup_status::{Stage, StartupStatus};
 use crate::member::Member;
+use quorate_cluster::bootstrap::startup_status::{Stage, StartupStatus};
 
 pub const PATH: &str = "/quorate/member";
 
@@ -163,7 +163,7 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::bootstrap::startup_status::DiskLoss;
+    use quorate_cluster::bootstrap::startup_status::DiskLoss;
 
     fn text(startup_status: &StartupStatus) -> String {
         serde_json::to_string(&Report::of("m0", startup_status)).unwrap()

@@ -10,7 +10,7 @@ use quorate_types::proto::etcdserverpb::Member;
 use serde::Serialize;
 
 use super::Ops;
-use crate::bootstrap::peers::{CLUSTER_ID, QUORATE_VERSION};
+use quorate_cluster::bootstrap::peers::{CLUSTER_ID, QUORATE_VERSION};
 
 /// One element of `/members`, in etcd's field names and order.
 #[derive(Serialize)]

@@ -3,17 +3,18 @@
 
 use super::member_report::{Report, Serving, TlsFiles};
 use super::node_state_trait::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture};
-use crate::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
-use crate::bootstrap::conversion::{self, Switched};
-use crate::bootstrap::peers::Membership;
-use crate::bootstrap::startup_status::StartupStatus;
 use crate::hanging_disks;
 use crate::member::Member;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
+use quorate_cluster::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
+use quorate_cluster::bootstrap::conversion::{self, Switched};
+use quorate_cluster::bootstrap::peers::Membership;
+use quorate_cluster::bootstrap::startup_status::StartupStatus;
 use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
+use quorate_telemetry::latency::conditions::own_hang;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
 use quorate_types::{ClusterId, Error, MemberId, Status, version};
 use std::collections::BTreeMap;
@@ -297,7 +298,7 @@ impl NodeState for State {
             leader: raft.leader.map(|leader| MemberId(leader).to_string()),
             is_learner: member.is_learner(),
             differs: member.node.is_quarantined(),
-            disk_hangs: hanging_disks::own_hang(&member.node).is_some(),
+            disk_hangs: own_hang(&member.node).is_some(),
             committed_index: raft.committed,
             alarms,
             version: version::QUORATE_VERSION,

@@ -6,10 +6,10 @@ use std::pin::Pin;
 use quorate_types::Status;
 
 use super::member_report::Report;
-use crate::bootstrap::auto::peer_status::PeerStatus;
-use crate::bootstrap::conversion;
-use crate::bootstrap::peers::Membership;
-use crate::bootstrap::startup_status::StartupStatus;
+use quorate_cluster::bootstrap::auto::peer_status::PeerStatus;
+use quorate_cluster::bootstrap::conversion;
+use quorate_cluster::bootstrap::peers::Membership;
+use quorate_cluster::bootstrap::startup_status::StartupStatus;
 
 /// The result of a test read.
 pub type ProbeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;

@@ -25,8 +25,8 @@ use super::{response, with_cluster_id};
 use crate::access::v2::records::{Role, User};
 use crate::access::v2::{AuthVersions, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Secret};
-use crate::activity::v2::with_details;
 use crate::member::Member;
+use quorate_telemetry::activity::v2::with_details;
 
 /// Longest body. A role may have many patterns.
 const BODY_BYTES_MAX: usize = 1 << 20;

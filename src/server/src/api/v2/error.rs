@@ -8,7 +8,7 @@ use quorate_types::{Code, Error as ApiError, Status};
 
 use super::response;
 use crate::access::v2::Refused;
-use crate::latency::request::Outcome;
+use quorate_telemetry::latency::request::Outcome;
 
 macro_rules! codes {
     ($($name:ident = $code:literal, $message:literal;)*) => {

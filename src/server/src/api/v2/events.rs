@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use super::waiters::Waiters;
 use crate::api::ops::node_state::State;
-use crate::metrics::v2_keys::KeyCounts;
+use quorate_telemetry::metrics::v2_keys::KeyCounts;
 
 enum Update {
     Changed(Vec<Change>),

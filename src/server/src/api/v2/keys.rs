@@ -28,16 +28,17 @@ use super::form::Form;
 use super::request::KeyRequest;
 use super::response::{self, number};
 use super::waiters::{Ticket, WatchRequest};
-use super::{FromConsole, Page, V2, with_cluster_id};
+use super::{Page, V2, with_cluster_id};
 use crate::access::v2::{AuthVersions, Granted, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Access};
-use crate::activity::v2::{with_details, without_token};
-use crate::latency::record::waiting;
-use crate::latency::steps::Step;
 use crate::member::{Member, refuse_if_stale};
-use crate::metrics::v2_requests::Counted;
 use crate::tenants::Tenant;
 use crate::tenants::watchers::Permit;
+use quorate_telemetry::activity::scope::without_token;
+use quorate_telemetry::activity::v2::{Caller, FromConsole, with_details};
+use quorate_telemetry::latency::record::waiting;
+use quorate_telemetry::latency::steps::Step;
+use quorate_telemetry::metrics::v2_requests::Counted;
 
 /// Bytes in the response to a write besides paths and values.
 const RESPONSE_OVERHEAD_BYTES: usize = 256;

@@ -18,9 +18,9 @@ use serde_json::Value;
 use super::body::read_json;
 use super::{response, with_cluster_id};
 use crate::access::v2::{V2Caller, V2Requirement};
-use crate::activity::v2::with_details;
 use crate::member::Member;
 use crate::member_changes;
+use quorate_telemetry::activity::v2::with_details;
 
 /// Longest body. A member has a few URLs.
 const BODY_BYTES_MAX: usize = 64 << 10;

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_runtime::metrics::{Kind, Page, Source};
 use quorate_store::tables::v2::event::Change;
 use quorate_store::tables::v2::{Tree, path};
 use tokio::sync::mpsc;
@@ -197,6 +198,13 @@ impl Waiters {
             closed: true,
             ..Waiting::default()
         };
+    }
+}
+
+impl Source for Waiters {
+    fn write(&self, page: &mut Page) {
+        let waiting = self.count() as f64;
+        page.single("etcd_debugging_store_watchers", "v2 watchers.", Kind::Gauge, waiting);
     }
 }
 
