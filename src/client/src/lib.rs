@@ -5,6 +5,7 @@
 //! * [`Client::watch`] returns the events of a key range, without a gap when a member stops.
 //! * [`Client::keep_alive`] renews a lease until its holder drops it.
 //! * [`http::Client`] sends HTTP/1.1 requests, for what is not in the v3 API.
+//! * [`v2::Client`] sends requests of the v2 API.
 //! * [`srv::endpoints`] finds the endpoints of a cluster in DNS.
 //!
 //! The client keeps a connection open to each endpoint and uses the open ones in turn (`pool`). A failed request is
@@ -28,6 +29,7 @@ mod retry;
 mod socket;
 pub mod srv;
 mod status;
+pub mod v2;
 mod watch;
 
 pub use auth::{Credentials, InvalidToken};

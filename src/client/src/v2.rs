@@ -1,7 +1,8 @@
-//! Sends requests of the v2 API to one of several members.
+//! Sends requests of the v2 API to one of several members. Errors have the texts of etcdctl.
+
+pub mod keys;
 
 use std::fmt;
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,28 +11,30 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response};
-use quorate_client::http::{Client as HttpClient, Direct, Error as HttpError, Location, Proxies};
-use quorate_client::{ClientTls, ClientTlsOptions, Credentials, endpoint, srv};
-use quorate_types::Url;
+use quorate_types::{Url, go};
 use serde::Deserialize;
 
-use super::{BAD_CONNECTION, GlobalFlags, SERVER_ERROR, bad_args};
-use crate::common::{self, Failure, go_text, prompt_password};
-use crate::time_flags::go_duration;
+use crate::http::{Client as HttpClient, Direct, Error as HttpError, Proxies};
+use crate::{ClientTls, endpoint};
 
-const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 /// A listing may contain all keys of the store.
 const BODY_BYTES_MAX: usize = 2 << 30;
 
 pub struct Client {
-    endpoints: Vec<Url>,
+    pub endpoints: Vec<Url>,
     http: HttpClient,
-    authorization: Option<HeaderValue>,
+    settings: Settings,
+}
+
+pub struct Settings {
+    /// The result of [`login`].
+    pub authorization: Option<HeaderValue>,
     /// For one request.
-    timeout: Duration,
+    pub timeout: Duration,
     /// For all requests of a command together.
-    total_timeout: Duration,
-    debug: bool,
+    pub total_timeout: Duration,
+    /// Prints each request to the standard error, as a command of curl.
+    pub debug: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -112,147 +115,25 @@ pub enum Body {
 }
 
 impl Client {
-    pub async fn new(global: &GlobalFlags, err: &mut dyn Write) -> Result<Self, Failure> {
-        let variable = |flag: &Option<String>, name: &str| {
-            let given = flag.clone().filter(|value| !value.is_empty());
-            given.or_else(|| std::env::var(name).ok().filter(|value| !value.is_empty()))
-        };
-        let time = |flag: &str, value: &str| {
-            let wrong = || bad_args(format!("invalid value {value:?} for flag -{flag}: parse error"));
-            go_duration(value).ok_or_else(wrong)
-        };
-        let identity = (
-            variable(&global.cert_file, "ETCDCTL_CERT_FILE"),
-            variable(&global.key_file, "ETCDCTL_KEY_FILE"),
-        );
-        let identity = match identity {
-            (Some(cert), Some(key)) => Some((cert.into(), key.into())),
-            (None, None) => None,
-            _ => return Err(bad_args("--cert-file and --key-file go together")),
-        };
-        let listed = [
-            (&global.endpoints, "ETCDCTL_ENDPOINTS"),
-            (&global.endpoint, "ETCDCTL_ENDPOINT"),
-            (&global.peers, "ETCDCTL_PEERS"),
-        ];
-        let listed = listed.into_iter().find_map(|(flag, name)| variable(flag, name));
-        let domain = variable(&global.discovery_srv, "ETCDCTL_DISCOVERY_SRV");
-        let mut endpoints: Vec<String> = match &domain {
-            Some(domain) => discovered(global, domain, err).await?,
-            None => endpoint::split(listed.as_deref().unwrap_or(ENDPOINTS)),
-        };
-        if endpoints.is_empty() {
-            return Err(bad_args("client: no endpoints available"));
-        }
-        // Not `endpoint::usable`, because a URL needs no port here.
-        if endpoints.iter().any(|text| parse_endpoint(text).is_ok()) {
-            endpoints.retain(|text| parse_endpoint(text).is_ok());
-        }
-        let endpoints = endpoints.iter().map(|text| parse_endpoint(text));
-        let endpoints: Vec<_> = endpoints.collect::<Result<_, _>>()?;
-        let trusted_ca_file = variable(&global.ca_file, "ETCDCTL_CA_FILE").map(Into::into);
-        let discovery_domain = domain.filter(|_| !trusts_dns(global));
-        let tls = if identity.is_some() || trusted_ca_file.is_some() || discovery_domain.is_some() {
-            let options = ClientTlsOptions {
-                identity,
-                trusted_ca_file,
-                discovery_domain,
-                ..ClientTlsOptions::default()
-            };
-            let tls = ClientTls::load(options).map_err(|error| bad_args(error.to_string()))?;
-            Some(Arc::new(tls))
-        } else {
-            None
-        };
-        let authorization = match variable(&global.username, "ETCDCTL_USERNAME") {
-            None => None,
-            Some(user) => {
-                let login = if user.contains(':') {
-                    user
-                } else {
-                    let typed = prompt_password("Password: ").map_err(|failure| bad_args(failure.text))?;
-                    format!("{user}:{typed}")
-                };
-                Some(self::login(&login).map_err(bad_args)?)
-            }
-        };
-        Ok(Self {
+    pub fn new(endpoints: Vec<Url>, tls: Option<Arc<ClientTls>>, settings: Settings) -> Self {
+        let http = HttpClient::new(Direct::new(tls)).with_proxies(Proxies::from_env());
+        Self {
             endpoints,
-            http: http_client(tls),
-            authorization,
-            timeout: time("timeout", &global.timeout)?,
-            total_timeout: time("total-timeout", &global.total_timeout)?,
-            debug: global.debug,
-        })
-    }
-
-    /// A client with the settings of a command for the v3 API.
-    pub async fn of(settings: &common::GlobalFlags) -> Result<Self, Failure> {
-        let tls = settings.tls_client()?;
-        let endpoints = settings.endpoints().await?;
-        let endpoints = endpoints.iter().map(|text| endpoint::parse(text, tls.is_some()));
-        let endpoints = endpoints.collect::<Result<_, _>>();
-        let failed = |text| Failure::new(BAD_CONNECTION, text);
-        let authorization = match settings.http_credentials().await? {
-            Credentials::Password { user, password } => Some(login(&format!("{user}:{password}")).map_err(failed)?),
-            Credentials::None | Credentials::Token(_) => None,
-        };
-        Ok(Self {
-            endpoints: endpoints.map_err(|error| failed(error.to_string()))?,
-            http: http_client(tls),
-            authorization,
-            timeout: Duration::from_secs(60),
-            total_timeout: Duration::from_secs(60),
-            debug: false,
-        })
+            http: http.with_redirects().with_body_limit(BODY_BYTES_MAX),
+            settings,
+        }
     }
 
     /// Limits the request to each member.
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
-        self.total_timeout = self.total_timeout.max(timeout);
+        self.settings.timeout = timeout;
+        self.settings.total_timeout = self.settings.total_timeout.max(timeout);
         self
     }
 
-    /// Fetches the member list from the given members, as etcdctl does before each command.
-    pub async fn sync(&mut self) -> Result<(), Failure> {
-        let shown = self.shown_endpoints(",");
-        self.note(format_args!("start to sync cluster using endpoints({shown})"));
-        let members = match self.members().await {
-            Ok(members) => members,
-            Err(error @ (Error::Unavailable(_) | Error::TimedOut)) => {
-                let failure = Failure::from(error);
-                return Err(Failure::new(BAD_CONNECTION, failure.text));
-            }
-            // The command will say what is wrong.
-            Err(_) => return Ok(()),
-        };
-        let urls = members.iter().flat_map(|member| &member.client_urls);
-        let urls: Vec<_> = urls.filter_map(|url| endpoint::parse(url, false).ok()).collect();
-        if urls.is_empty() {
-            let text = format!(
-                "etcd cluster has no published client endpoints.\nTry '--no-sync' if you want to access non-published client \
-                 endpoints({shown}).\nError:  client: no endpoints available"
-            );
-            return Err(Failure::new(SERVER_ERROR, text));
-        }
-        self.endpoints = urls;
-        let shown = self.shown_endpoints(",");
-        self.note(format_args!("got endpoints({shown}) after sync"));
-        Ok(())
-    }
-
-    fn shown_endpoints(&self, between: &str) -> String {
-        let urls: Vec<_> = self.endpoints.iter().map(|url| url.raw.as_str()).collect();
-        urls.join(between)
-    }
-
-    pub fn log_endpoints(&self) {
-        self.note(format_args!("Cluster-Endpoints: {}", self.shown_endpoints(", ")));
-    }
-
-    fn note(&self, text: fmt::Arguments<'_>) {
-        if self.debug {
+    /// Prints a line if [`Settings::debug`] is set.
+    pub fn note(&self, text: fmt::Arguments<'_>) {
+        if self.settings.debug {
             eprintln!("{text}");
         }
     }
@@ -264,7 +145,10 @@ impl Client {
 
     /// Sends a request within the time for the whole command.
     pub async fn send(&self, method: Method, path: &str, body: Body) -> Result<Response<Bytes>, Error> {
-        let sent = tokio::time::timeout(self.total_timeout, self.try_all(method, path, body, self.timeout));
+        let sent = tokio::time::timeout(
+            self.settings.total_timeout,
+            self.try_all(method, path, body, self.settings.timeout),
+        );
         sent.await.unwrap_or(Err(Error::TimedOut))
     }
 
@@ -311,7 +195,7 @@ impl Client {
 
     fn request(&self, method: &Method, path: &str, body: &Body) -> Result<Request<Bytes>, Error> {
         let mut request = Request::builder().method(method).uri(path);
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = &self.settings.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         let (kind, bytes) = match body {
@@ -330,31 +214,18 @@ impl Client {
         let parsed = endpoint::parse(url, false).map_err(|error| error.to_string())?;
         let request = self.request(&Method::GET, "/health", &Body::None);
         let request = request.map_err(|error| error.to_string())?;
-        match self.http.send(&parsed, request, self.total_timeout).await {
+        match self.http.send(&parsed, request, self.settings.total_timeout).await {
             Ok(response) => Ok(response.into_body()),
             Err(error) => Err(format!("Get \"{url}/health\": {}", go_error(&error))),
         }
     }
 }
 
-fn http_client(tls: Option<Arc<ClientTls>>) -> HttpClient {
-    let client = HttpClient::new(Direct::new(tls)).with_proxies(Proxies::from_env());
-    client.with_redirects().with_body_limit(BODY_BYTES_MAX)
-}
-
-/// Unlike an endpoint of gRPC, a URL may leave out the port.
-fn parse_endpoint(text: &str) -> Result<Url, Failure> {
-    endpoint::parse(text, false).or_else(|why| match Location::parse(text) {
-        Ok(location) => Ok(location.server),
-        Err(_) => Err(bad_args(format!("endpoint {text:?}: {why}"))),
-    })
-}
-
 /// The error as etcdctl prints it.
 fn go_error(error: &HttpError) -> String {
     match error {
         HttpError::Connect { server, reason } => {
-            format!("dial tcp {}: connect: {}", server.authority(), go_text(reason))
+            format!("dial tcp {}: connect: {}", server.authority(), go::error_text(reason))
         }
         HttpError::Exchange(reason) => reason.clone(),
         HttpError::TimedOut(_) => "context deadline exceeded".to_owned(),
@@ -363,7 +234,7 @@ fn go_error(error: &HttpError) -> String {
 }
 
 /// The header for a user: `name:password`.
-fn login(user: &str) -> Result<HeaderValue, String> {
+pub fn login(user: &str) -> Result<HeaderValue, String> {
     let value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(user)));
     let mut value = value.map_err(|error| error.to_string())?;
     value.set_sensitive(true);
@@ -379,22 +250,6 @@ fn curl(method: &Method, url: &Url, path: &str, body: &Body) -> String {
         Body::Json(value) => format!(" -d '{value}'"),
     };
     format!("cURL Command: curl -X {method} {url}{path}{data}")
-}
-
-fn trusts_dns(global: &GlobalFlags) -> bool {
-    global.insecure_discovery || std::env::var_os("ETCDCTL_INSECURE_DISCOVERY").is_some()
-}
-
-async fn discovered(global: &GlobalFlags, domain: &str, err: &mut dyn Write) -> Result<Vec<String>, Failure> {
-    let mut found = srv::endpoints(domain, "")
-        .await
-        .map_err(|error| bad_args(error.to_string()))?;
-    if !trusts_dns(global) {
-        for endpoint in found.extract_if(.., |endpoint| endpoint.starts_with("http://")) {
-            writeln!(err, "ignoring discovered insecure endpoint {endpoint:?}")?;
-        }
-    }
-    Ok(found)
 }
 
 /// Errors have a status of their own, and a body that says more.

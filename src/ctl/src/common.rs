@@ -19,7 +19,7 @@ use tokio::runtime::{Builder, Runtime};
 pub use self::error_style::Dialect;
 pub use self::failure::*;
 pub use self::global_flags::{GlobalFlags, prompt_password};
-pub use self::output::{Output, alarm_name, go_text, print, size};
+pub use self::output::{Output, alarm_name, print, size};
 
 /// A runtime on the thread of the command.
 pub fn runtime() -> std::io::Result<Runtime> {

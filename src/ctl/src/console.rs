@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 
 use self::upstream::Upstream;
 use crate::common::{Dialect, GlobalFlags, print, runtime};
-use crate::signals::StopSignal;
+use quorate_runtime::command_signals::StopSignal;
 
 pub const PORT: u16 = 2383;
 const KEY_HEADER: &str = "x-quorate-key";

@@ -1,39 +1,20 @@
-//! `quoratectl import`: takes over the data of another cluster.
-//!
-//! * From the files of a stopped member it creates a data directory.
-//! * From a running cluster to an empty one it makes an [`exact`] copy, with the package `quorate-stream`.
-//! * Where that is impossible, it copies the current values, follows their changes, and compares both clusters at the
-//!   end: [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
-//! * Those two check the new cluster's [`quotas`] before they delete or write a key.
-//! * All imports between running clusters check the [`logins`] first, and end with the same [`cutover`].
+//! `quoratectl import`: takes over the data of another cluster. From the files of a stopped member it creates a data
+//! directory. Between running clusters, the package `quorate-import` does the work.
 
-mod cutover;
-pub mod exact;
 mod flags;
-mod live;
-pub mod logins;
-mod quotas;
-mod v2;
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
-use anyhow::{Result, anyhow, bail};
-use quorate_client::Status;
+use anyhow::{Result, bail};
 use quorate_datadir::restore::{self, Input};
-use quorate_stream::plan;
-use quorate_types::proto::quorate::Bump;
+use quorate_import::{Options, Report};
 
 use self::flags::GivenFlags;
 use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime};
 use crate::new_member::{NewMember, report};
-use crate::source_flags::{self, SourceFlags};
-
-/// How long an import waits for a cluster that is unavailable, unless it follows.
-const PATIENCE: Duration = Duration::from_secs(120);
-
-const EMPTY_SOURCE: &str = "the old cluster has no keys there, so --replace would only delete those of the new one: check \
-    --from and --prefix, or delete them yourself";
+use crate::progress::Console;
+use crate::source_flags::SourceFlags;
 
 /// Take over the data of another cluster, of etcd or Quorate
 ///
@@ -116,23 +97,17 @@ struct LiveFlags {
 }
 
 impl LiveFlags {
-    /// The end of a dry run. `present`: the number of keys that are in the way.
-    fn preview(&self, present: i64, obstacle: Option<String>, output: &mut Output) {
-        match obstacle {
-            Some(obstacle) => output.warn(format_args!("the import would fail: {obstacle}")),
-            None if present > 0 => output.line(format_args!("would first delete {present} keys of the new cluster")),
-            None => {}
+    fn options(&self) -> Options {
+        Options {
+            v2: self.v2,
+            v2_to_v3: self.v2_to_v3,
+            prefix: self.prefix.clone(),
+            dest_prefix: self.dest_prefix.clone(),
+            dry_run: self.dry_run,
+            replace: self.replace,
+            follow: self.follow,
+            stop_writes: self.stop_writes,
         }
-        if self.follow {
-            output.line("would follow the changes until Ctrl-C or SIGTERM");
-        }
-        if self.stop_writes {
-            output.line("would raise the alarm CORRUPT in the old cluster");
-        }
-    }
-
-    fn new_prefix(&self) -> &str {
-        self.dest_prefix.as_deref().unwrap_or(&self.prefix)
     }
 }
 
@@ -150,22 +125,9 @@ impl Arguments {
             bail!("--stop-writes works for the v3 API only: stop the clients of the v2 API yourself");
         }
         let runtime = runtime()?;
-        let imported = runtime.block_on(async {
-            let is_whole = |prefix: &str| prefix.is_empty() || live.v2 && v2::normalized(prefix).is_empty();
-            let reason = match is_whole(&live.prefix) && is_whole(live.new_prefix()) {
-                _ if live.v2_to_v3 => "the v2 keys become v3 keys",
-                false => "a prefix is given",
-                true => match exact::import(live, &source, destination, output).await? {
-                    Some(reason) => reason,
-                    None => return Ok(()),
-                },
-            };
-            if live.v2 || live.v2_to_v3 {
-                v2::run(live, &source, destination, reason, output).await
-            } else {
-                live::run(live, &source, destination, reason, output).await
-            }
-        });
+        let mut report = Report::new(Arc::new(Console::default()));
+        let imported = runtime.block_on(quorate_import::run(&live.options(), &source, destination, &mut report));
+        output.add(report);
         // After an error, a thread may still be reading a snapshot.
         runtime.shutdown_background();
         imported
@@ -191,66 +153,6 @@ impl Arguments {
         for (id, urls) in &restored.members {
             output.line(format_args!("peer URLs of member {id}: {}", urls.join(",")));
         }
-        Ok(())
-    }
-}
-
-fn text(status: Status) -> anyhow::Error {
-    anyhow!("{}", status.message())
-}
-
-fn occupied(count: impl std::fmt::Display) -> String {
-    format!("the new cluster has {count} keys there already: give another --dest-prefix, or --replace to delete them")
-}
-
-/// Moves the new cluster past the old one's history, so that clients from there read again. Returns the reason if that
-/// is impossible.
-async fn bump(destination: &GlobalFlags, bump: Bump) -> Result<Result<(), &'static str>> {
-    let destination = source_flags::destination(destination, None, PATIENCE).await?;
-    if let Err(reason) = plan::inspect(&destination).await? {
-        return Ok(Err(reason));
-    }
-    destination.bump(bump).await?;
-    Ok(Ok(()))
-}
-
-/// The result of comparing two clusters.
-#[derive(Debug, Default)]
-struct Difference {
-    equal: u64,
-    /// Names of the first keys that are not the same in both.
-    different: Vec<String>,
-    count: u64,
-}
-
-impl Difference {
-    fn add(&mut self, key: &[u8]) {
-        const SHOWN: usize = 5;
-        self.count += 1;
-        if self.different.len() < SHOWN {
-            self.different.push(key.escape_ascii().to_string());
-        }
-    }
-
-    fn check(&self) -> Result<()> {
-        if self.count > 0 {
-            let more = if self.count > self.different.len() as u64 {
-                ", ..."
-            } else {
-                ""
-            };
-            bail!(
-                "{} keys differ between the clusters: {}{more}",
-                self.count,
-                self.different.join(", ")
-            );
-        }
-        Ok(())
-    }
-
-    fn report(&self, output: &mut Output) -> Result<()> {
-        self.check()?;
-        output.line(format_args!("{} keys are equal in both clusters", self.equal));
         Ok(())
     }
 }

@@ -12,11 +12,11 @@
 //! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
 //! * [`kubernetes`] — Secrets in Kubernetes; [`job`] — the command of the controller's pods;
 //! * [`plugin`] — `kubectl quorate`;
-//! * [`etcdctl`] — the commands of etcd's client; [`key_copier`] — copies keys between clusters;
+//! * [`etcdctl`] — the commands of etcd's client;
 //! * [`v2`] — the commands of etcdctl's older half, for the v2 API;
 //! * [`etcdutl`] — the program under that name;
 //! * [`help`] — the first page of the help; [`completion`] — shell completions; [`man`] — manual pages;
-//! * [`progress`] — progress bars; [`signals`] — Ctrl-C and SIGTERM;
+//! * [`progress`] — progress bars;
 //! * [`go_flags`] — flags as Go reads them.
 //!
 //! Exit codes: 0 done, 1 failed, 2 wrong command line.
@@ -35,7 +35,6 @@ mod help;
 mod import;
 mod inspect;
 mod job;
-mod key_copier;
 mod kubernetes;
 mod man;
 mod new_member;
@@ -43,7 +42,6 @@ mod offline;
 mod pki;
 mod plugin;
 mod progress;
-mod signals;
 mod snapshot;
 mod snapshot_download;
 mod source_flags;
@@ -133,7 +131,7 @@ pub fn run(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut
 
 /// Like [`run`], with the program's name first. Under the name `etcdutl`, it behaves as that program.
 pub fn run_as(mut words: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut impl Write) -> ExitCode {
-    signals::end_first_process_on_signals();
+    quorate_runtime::command_signals::end_first_process_on_signals();
     let name = words.next().unwrap_or_default();
     let is_named = |wanted: &str| Path::new(&name).file_name().is_some_and(|name| name == wanted);
     let words: Vec<_> = words.collect();

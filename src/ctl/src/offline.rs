@@ -6,9 +6,10 @@ use anyhow::{Result, bail};
 use clap::Args;
 use quorate_datadir::offline::{self, Fault, Location};
 use quorate_datadir::{convert, restore};
+use quorate_types::go;
 use serde_json::json;
 
-use crate::common::{Output, UsageError, go_text, size};
+use crate::common::{Output, UsageError, size};
 use crate::snapshot::{Format, table};
 
 /// How often `repair` looks for what a change has revealed: once for each kind of change, and once more.
@@ -209,7 +210,7 @@ impl Defrag {
         let data_dir = &self.dirs.data_dir;
         if let Err(error) = std::fs::metadata(data_dir) {
             let shown = data_dir.display();
-            let why = go_text(&error);
+            let why = go::error_text(&error);
             bail!("Failed to defragment etcd data[{shown}] (stat {shown}: {why})");
         }
         let (before, after) = offline::defragment(&self.dirs.location())?;

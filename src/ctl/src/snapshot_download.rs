@@ -5,11 +5,11 @@ use std::io::Write;
 use std::path::Path;
 
 use quorate_client::Client;
-use quorate_datadir::atomic_file::StagedFile;
 use quorate_etcdfile::snapshot::StreamCheck;
+use quorate_os::atomic_file::StagedFile;
+use quorate_types::go;
 use quorate_types::proto::etcdserverpb::SnapshotRequest;
 
-use crate::common::go_text;
 use crate::progress;
 
 /// Pages have a multiple of this many bytes, and the hash follows them.
@@ -24,12 +24,18 @@ pub async fn save(client: &Client, file: &Path) -> Result<String, String> {
     let path = file.with_file_name(name);
     let shown = path.display();
     let (mut staged, mut out) = StagedFile::at(&path, file)
-        .map_err(|error| format!("could not open {shown} (open {shown}: {})", go_text(&error)))?;
+        .map_err(|error| format!("could not open {shown} (open {shown}: {})", go::error_text(&error)))?;
     let version = receive(client, &mut out).await?;
     out.sync_all()
-        .map_err(|error| format!("could not fsync snapshot: {}", go_text(&error)))?;
+        .map_err(|error| format!("could not fsync snapshot: {}", go::error_text(&error)))?;
     let renamed = staged.commit();
-    renamed.map_err(|error| format!("could not rename {shown} to {} ({})", file.display(), go_text(&error)))?;
+    renamed.map_err(|error| {
+        format!(
+            "could not rename {shown} to {} ({})",
+            file.display(),
+            go::error_text(&error)
+        )
+    })?;
     Ok(version)
 }
 
@@ -43,7 +49,7 @@ pub async fn receive(client: &Client, out: &mut dyn Write) -> Result<String, Str
     let mut check = StreamCheck::default();
     while let Some(part) = parts.message().await.map_err(text)? {
         out.write_all(&part.blob)
-            .map_err(|error| format!("could not write snapshot: {}", go_text(&error)))?;
+            .map_err(|error| format!("could not write snapshot: {}", go::error_text(&error)))?;
         check.update(&part.blob);
         bytes += part.blob.len() as u64;
         bar.get_or_insert_with(|| progress::of_bytes(bytes + part.remaining_bytes))
@@ -59,7 +65,7 @@ pub async fn receive(client: &Client, out: &mut dyn Write) -> Result<String, Str
         return Err(format!("sha256 checksum not found [bytes: {bytes}]"));
     }
     out.flush()
-        .map_err(|error| format!("could not write snapshot: {}", go_text(&error)))?;
+        .map_err(|error| format!("could not write snapshot: {}", go::error_text(&error)))?;
     check
         .finish()
         .map_err(|error| format!("the snapshot was corrupted in transit: {error}"))?;

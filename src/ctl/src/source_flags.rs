@@ -1,15 +1,15 @@
 //! The flags that name the source of an import or a standby, and the clients of both clusters.
 
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_client::{Client, Credentials, Status};
-use quorate_stream::Reporter;
+use quorate_client::{Client, Credentials, v2};
+use quorate_import::Cluster;
 use quorate_stream::destination::Destination;
-use quorate_stream::source::Source;
 
 use crate::common::{Failure, GlobalFlags};
+use crate::v2::connect::with_v3_flags;
 
 /// How long a request may take. Large responses need time on slow links.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,49 +67,60 @@ fn patient(client: Client, settings: &GlobalFlags) -> Result<Client, Failure> {
     Ok(client.within(timeout + settings.dial_timeout()?).waiting_for_rate())
 }
 
-/// A client of all endpoints. `whose` describes the cluster in errors.
-pub async fn client(settings: &GlobalFlags, whose: &str) -> Result<Client> {
-    let client = async { patient(settings.client().await?, settings) };
-    client.await.with_context(|| format!("connect to the {whose} cluster"))
-}
-
-/// The inner error is the cluster's response.
-pub async fn source(settings: &GlobalFlags, reporter: Arc<dyn Reporter>) -> Result<Result<Source, Status>> {
-    Ok(Source::connect(client_per_endpoint(settings).await?, reporter).await)
-}
-
-pub async fn client_per_endpoint(settings: &GlobalFlags) -> Result<Vec<Client>> {
-    let endpoints = settings.listed_endpoints().await?.into_iter();
-    let clients = endpoints.map(|endpoint| patient(settings.client_for(vec![endpoint])?, settings));
-    Ok(clients.collect::<Result<_, _>>()?)
-}
-
-/// The same endpoints and certificates, without a user or a token.
-pub async fn without_login(settings: &GlobalFlags) -> Result<GlobalFlags> {
-    let endpoints = settings.endpoints().await?;
-    Ok(GlobalFlags {
-        user: None,
-        password: None,
-        fallback_password: None,
-        auth_jwt_token: None,
-        ..settings.with_endpoints(endpoints.join(","))
-    })
-}
-
-pub async fn destination(
-    settings: &GlobalFlags,
-    source: Option<&GlobalFlags>,
-    patience: Duration,
-) -> Result<Destination> {
-    let mut second = None;
-    if let Some(source) = source {
-        let mut as_source = without_login(settings).await?;
-        if let Credentials::Password { user, password } = source.credentials()? {
-            as_source.user = Some(user);
-            as_source.password = Some(password);
-            as_source.fallback_password = source.fallback_password.clone();
-        }
-        second = Some(client(&as_source, "new").await?);
+impl Cluster for GlobalFlags {
+    async fn quick_client(&self) -> Result<Client> {
+        Ok(self.client().await?)
     }
-    Ok(Destination::new(client(settings, "new").await?, second, patience))
+
+    async fn patient_client(&self, whose: &str) -> Result<Client> {
+        let client = async { patient(self.client().await?, self) };
+        client.await.with_context(|| format!("connect to the {whose} cluster"))
+    }
+
+    async fn client_per_endpoint(&self) -> Result<Vec<Client>> {
+        let endpoints = self.listed_endpoints().await?.into_iter();
+        let clients = endpoints.map(|endpoint| patient(self.client_for(vec![endpoint])?, self));
+        Ok(clients.collect::<Result<_, _>>()?)
+    }
+
+    async fn v2_client(&self) -> Result<v2::Client> {
+        Ok(with_v3_flags(self).await?)
+    }
+
+    async fn destination(&self, source: Option<&Self>, patience: Duration) -> Result<Destination> {
+        let mut second = None;
+        if let Some(source) = source {
+            let mut as_source = self.without_login().await?;
+            if let Credentials::Password { user, password } = source.credentials()? {
+                as_source.user = Some(user);
+                as_source.password = Some(password);
+                as_source.fallback_password = source.fallback_password.clone();
+            }
+            second = Some(as_source.patient_client("new").await?);
+        }
+        Ok(Destination::new(self.patient_client("new").await?, second, patience))
+    }
+
+    async fn without_login(&self) -> Result<Self> {
+        let endpoints = self.endpoints().await?;
+        Ok(Self {
+            user: None,
+            password: None,
+            fallback_password: None,
+            auth_jwt_token: None,
+            ..self.with_endpoints(endpoints.join(","))
+        })
+    }
+
+    fn login(&self) -> Result<Credentials> {
+        Ok(self.credentials()?)
+    }
+
+    fn fallback_password(&self) -> Option<&str> {
+        self.fallback_password.as_deref()
+    }
+
+    fn certificate_file(&self) -> Option<&Path> {
+        self.cert.as_deref().filter(|file| !file.is_empty()).map(Path::new)
+    }
 }

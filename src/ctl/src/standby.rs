@@ -1,9 +1,11 @@
 //! `quoratectl standby`: an exact import that keeps running, and its promotion.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use quorate_backup::format_time;
+use quorate_import::{Cluster, Report};
 use quorate_stream::plan::{NOT_ROOT, Plan};
 use quorate_stream::{Error, Reporter, is_transient, now_ms, promotion};
 use quorate_types::proto::etcdserverpb::AlarmRequest;
@@ -12,10 +14,10 @@ use quorate_types::proto::quorate::cutover::Phase;
 use quorate_types::{Backoff, ClusterId, Error as ApiError};
 
 use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime};
-use crate::import::exact::{self, Pair};
 use crate::progress::Console;
-use crate::signals::StopSignal;
-use crate::source_flags::{self, SourceFlags};
+use crate::source_flags::SourceFlags;
+use quorate_import::exact::{self, Attempt, Pair};
+use quorate_runtime::command_signals::StopSignal;
 
 /// How long a promotion waits for a cluster that is unavailable.
 const PROMOTION_PATIENCE: Duration = Duration::from_secs(15);
@@ -80,14 +82,14 @@ impl Arguments {
 }
 
 async fn connect(from: &GlobalFlags, to: &GlobalFlags, patience: Duration) -> Result<Pair> {
-    let pair = Pair::connect(from, to, false, patience).await?;
-    pair.map_err(|reason| match reason {
-        NOT_ROOT => anyhow!(
+    match Pair::connect(from, to, false, patience, Arc::new(Console::default())).await? {
+        Attempt::Exact(pair) => Ok(pair),
+        Attempt::Impossible(NOT_ROOT) => bail!(
             "{NOT_ROOT}. A standby has the users that it last copied, so if root's password has changed since, give the \
              former one with --user"
         ),
-        _ => anyhow!("a standby is not possible, because {reason}"),
-    })
+        Attempt::Impossible(reason) => bail!("a standby is not possible, because {reason}"),
+    }
 }
 
 /// Waits for both clusters. Returns `None` if the standby is promoted while its source is away.
@@ -104,10 +106,7 @@ async fn connect_patiently(from: &GlobalFlags, to: &GlobalFlags) -> Result<Optio
             }
             _ => return Err(error),
         }
-        let status = source_flags::destination(to, Some(from), Duration::ZERO)
-            .await?
-            .status()
-            .await;
+        let status = to.destination(Some(from), Duration::ZERO).await?.status().await;
         let standby = status.ok().and_then(|status| status.standby).unwrap_or_default();
         if standby.is_promoted && standby.source.is_some_and(|source| source.has_v3) {
             return Ok(None);
@@ -134,7 +133,7 @@ async fn follow(from: &GlobalFlags, to: &GlobalFlags, output: &mut Output) -> Re
     let replicator = pair.replicator(scope);
     let announce = async {
         replicator.wait_for(|progress| progress.checkpoints > 0).await;
-        pair.console
+        pair.reporter
             .note("following the changes. Ctrl-C or SIGTERM stops, and leaves the standby read-only");
         std::future::pending().await
     };
@@ -155,7 +154,7 @@ async fn follow(from: &GlobalFlags, to: &GlobalFlags, output: &mut Output) -> Re
 }
 
 async fn status(settings: &GlobalFlags, output: &mut Output) -> Result<()> {
-    let destination = source_flags::destination(settings, None, Duration::ZERO).await?;
+    let destination = settings.destination(None, Duration::ZERO).await?;
     let Some(standby) = destination.status().await?.standby else {
         bail!(ApiError::NotStandby.text());
     };
@@ -198,17 +197,20 @@ fn position(standby: &Standby) -> String {
 }
 
 async fn promote(from: &GlobalFlags, to: &GlobalFlags, stop_writes: bool, output: &mut Output) -> Result<()> {
-    let destination = source_flags::destination(to, Some(from), PROMOTION_PATIENCE).await?;
+    let destination = to.destination(Some(from), PROMOTION_PATIENCE).await?;
     if destination.status().await?.standby.is_none() {
         bail!(ApiError::NotStandby.text());
     }
     let pair = connect(from, to, PROMOTION_PATIENCE).await;
     let pair = pair.map_err(|error| anyhow!("{error:#}. If the source is gone, leave --from out"))?;
-    pair.finish(from, false, stop_writes, output).await
+    let mut report = Report::new(pair.reporter.clone());
+    let finished = pair.finish(from, false, stop_writes, &mut report).await;
+    output.add(report);
+    finished
 }
 
 async fn promote_alone(settings: &GlobalFlags, output: &mut Output) -> Result<()> {
-    let destination = source_flags::destination(settings, None, PROMOTION_PATIENCE).await?;
+    let destination = settings.destination(None, PROMOTION_PATIENCE).await?;
     let (standby, was_standby) = promotion::promote_alone(&destination).await?;
     output.has_cut_over = true;
     let listed = settings.client().await?.send(AlarmRequest::default()).await;

@@ -14,7 +14,8 @@ use serde_json::json;
 
 use crate::common::{Dialect, GlobalFlags, Output, alarm_name, runtime, size, terminal};
 use crate::inspect::quotas;
-use crate::v2::client as v2;
+use crate::v2::connect::with_v3_flags;
+use quorate_client::v2;
 
 /// How long a member may take. The others are shown all the same.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -160,7 +161,7 @@ impl Arguments {
             user: None,
             ..self.global.with_endpoints(url.to_owned())
         };
-        let client = v2::Client::of(&settings).await.ok()?.with_timeout(MEMBER_TIMEOUT);
+        let client = with_v3_flags(&settings).await.ok()?.with_timeout(MEMBER_TIMEOUT);
         let response = client
             .send(http::Method::GET, "/quorate/member", v2::Body::None)
             .await

@@ -6,8 +6,8 @@
 
 mod auth;
 mod backup;
-pub mod client;
-pub mod keys;
+pub mod connect;
+mod keys;
 mod member;
 mod watch;
 
@@ -18,9 +18,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_pki::text::printable_lines;
 
-use self::client::{Body, Client, Error};
 use crate::common::{self, CommandResult, Dialect, Failure, runtime, terminal};
 use crate::go_flags;
+use quorate_client::v2::keys::{Presence, presence};
+use quorate_client::v2::{Client, Error};
 
 /// The exit codes of etcdctl.
 const BAD_ARGS: u8 = 1;
@@ -172,22 +173,22 @@ pub struct Session<'a> {
 impl Session<'_> {
     /// A client of all members, unless the user wants only the given ones.
     async fn client(&mut self) -> Result<Client, Failure> {
-        let mut client = Client::new(self.global, self.err).await?;
+        let mut client = connect::with_v2_flags(self.global, self.err).await?;
         if !self.global.no_sync {
-            client.sync().await?;
+            connect::sync(&mut client).await?;
         }
-        client.log_endpoints();
+        connect::log_endpoints(&client);
         Ok(client)
     }
 }
 
 /// The verb for the warning; `None` if the member has no v2 data, or does not serve the v2 API.
 pub async fn has_v2_data(settings: &common::GlobalFlags) -> Option<&'static str> {
-    let client = Client::of(settings).await.ok()?;
-    match client.send(http::Method::GET, &keys::path("/", &[]), Body::None).await {
-        Ok(response) => (!keys::parse_response(&response).ok()?.node.nodes?.is_empty()).then_some("has"),
-        Err(error) if error.is_unauthorized() => Some("may have"),
-        Err(_) => None,
+    let client = connect::with_v3_flags(settings).await.ok()?;
+    match presence(&client).await {
+        Presence::Present => Some("has"),
+        Presence::Denied => Some("may have"),
+        Presence::NotFound => None,
     }
 }
 

@@ -13,10 +13,8 @@ use quorate_stream::{Error, Reporter};
 use quorate_types::proto::etcdserverpb::{RangeRequest, StatusRequest};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::common::{GlobalFlags, Output};
-use crate::progress::note;
-use crate::signals::{AbortSignal, StopSignal};
-use crate::source_flags::client_per_endpoint;
+use crate::{Cluster, Report};
+use quorate_runtime::command_signals::{AbortSignal, StopSignal};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The report must not wait for a source that hangs.
@@ -49,10 +47,12 @@ impl Cutover {
         }
     }
 
-    pub async fn of_v3(source: &GlobalFlags, stops_writes: bool) -> Result<Self> {
-        let alarm = Alarm::new(client_per_endpoint(source).await?);
+    pub async fn of_v3(source: &impl Cluster, stops_writes: bool, reporter: &dyn Reporter) -> Result<Self> {
+        let alarm = Alarm::new(source.client_per_endpoint().await?);
         if stops_writes {
-            warn_of_lost_checks(&alarm).await.context("read the old cluster")?;
+            warn_of_lost_checks(&alarm, reporter)
+                .await
+                .context("read the old cluster")?;
         }
         Ok(Self {
             alarm: Some(alarm),
@@ -177,14 +177,14 @@ impl Cutover {
 }
 
 /// These versions replace their applier by one without authorization when they raise the alarm.
-async fn warn_of_lost_checks(alarm: &Alarm) -> Result<(), Error> {
+async fn warn_of_lost_checks(alarm: &Alarm, reporter: &dyn Reporter) -> Result<(), Error> {
     let client = alarm.responsive().await.map_err(Error::Source)?;
     let version = client.send(StatusRequest {}).await.map_err(Error::Source)?.version;
     let is_affected = ["3.3.", "3.4.", "3.5."]
         .iter()
         .any(|series| version.starts_with(series));
     if is_affected && requires_logins(client).await.map_err(Error::Source)? {
-        note(format_args!(
+        reporter.note(&format!(
             "warning: with the alarm of --stop-writes, etcd {version} no longer checks the permission to manage users or to \
              disable authentication. Stop the old cluster right after the cutover"
         ));
@@ -193,7 +193,7 @@ async fn warn_of_lost_checks(alarm: &Alarm) -> Result<(), Error> {
 }
 
 impl Outcome {
-    pub fn report(&self, expiry: Expiry, output: &mut Output) {
+    pub fn report(&self, expiry: Expiry, output: &mut Report) {
         output.has_cut_over = true;
         match self {
             Self::Fenced { pause, stall } => {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_backup::format_time;
 use quorate_client::StatusExt;
+use quorate_client::v2::keys::{Presence, presence};
 use quorate_stream::cutover::Transfer;
 use quorate_stream::destination::Destination;
+use quorate_stream::format_time;
 use quorate_stream::plan::{self, Finished, ImportedKeys, Plan};
 use quorate_stream::promotion::{Evidence, Promotion, Summary};
 use quorate_stream::replicator::Replicator;
@@ -18,11 +19,8 @@ use quorate_types::proto::etcdserverpb::RangeRequest;
 use quorate_types::proto::quorate::StandbySource;
 
 use super::cutover::{Cutover, Outcome};
-use super::{LiveFlags, PATIENCE, logins, v2};
-use crate::common::{GlobalFlags, Output};
-use crate::progress::Console;
-use crate::source_flags;
-use crate::v2::has_v2_data;
+use super::{Options, PATIENCE, logins, v2};
+use crate::{Cluster, Report};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The probe for v2 data must not hold up the import.
@@ -36,34 +34,39 @@ const REHEARSED: &str = "keys or leases of the new cluster have changed since it
     one's data. To start over, import into an empty cluster. To overwrite this one, disarm any alarm of the old cluster, \
     and run `import --replace`";
 
+pub enum Attempt<T> {
+    Exact(T),
+    /// No exact copy is possible, for this reason. Nothing was changed.
+    Impossible(&'static str),
+}
+
 /// Two clusters, of which one is a standby of the other or can become one.
 pub struct Pair {
     pub source: Source,
     pub destination: Destination,
     pub plan: Plan,
-    pub console: Arc<Console>,
+    pub reporter: Arc<dyn Reporter>,
     patience: Duration,
 }
 
 impl Pair {
-    /// The inner error is the reason why no exact copy is possible.
-    pub async fn connect(
-        from: &GlobalFlags,
-        to: &GlobalFlags,
+    pub async fn connect<C: Cluster>(
+        from: &C,
+        to: &C,
         only_v2: bool,
         patience: Duration,
-    ) -> Result<Result<Self, &'static str>> {
-        let destination = source_flags::destination(to, Some(from), patience).await?;
+        reporter: Arc<dyn Reporter>,
+    ) -> Result<Attempt<Self>> {
+        let destination = to.destination(Some(from), patience).await?;
         let status = match plan::inspect(&destination).await? {
             Ok(status) => status,
-            Err(reason) => return Ok(Err(reason)),
+            Err(reason) => return Ok(Attempt::Impossible(reason)),
         };
-        let console = Arc::new(Console::default());
-        let source = match source_flags::source(from, console.clone()).await? {
+        let source = match Source::connect(from.client_per_endpoint().await?, reporter.clone()).await {
             Ok(source) if source.is_quorate() || !only_v2 => source,
-            _ if only_v2 => v2::source(from, to, console.clone()).await?,
+            _ if only_v2 => v2::source(from, to, reporter.clone()).await?,
             Err(status) if is_denied(&status) && !status.is(quorate_types::Error::AuthFailed) => {
-                return Ok(Err(
+                return Ok(Attempt::Impossible(
                     "--from-user is not root in the old cluster, so it gets no snapshot",
                 ));
             }
@@ -80,23 +83,29 @@ impl Pair {
             _ => {}
         }
         Ok(match plan {
-            Plan::Inexact(reason) => Err(reason),
-            plan => Ok(Self {
+            Plan::Inexact(reason) => Attempt::Impossible(reason),
+            plan => Attempt::Exact(Self {
                 source,
                 destination,
                 plan,
-                console,
+                reporter,
                 patience,
             }),
         })
     }
 
     pub fn replicator(&self, scope: StandbySource) -> Replicator<'_> {
-        Replicator::new(&self.source, &self.destination, scope, self.patience, &*self.console)
+        Replicator::new(&self.source, &self.destination, scope, self.patience, &*self.reporter)
     }
 
     /// Cuts over as soon as the standby has caught up, or with `follow` after a signal.
-    pub async fn finish(&self, from: &GlobalFlags, follow: bool, stop_writes: bool, output: &mut Output) -> Result<()> {
+    pub async fn finish(
+        &self,
+        from: &impl Cluster,
+        follow: bool,
+        stop_writes: bool,
+        output: &mut Report,
+    ) -> Result<()> {
         let scope = match self.plan {
             Plan::Exact(scope) => scope,
             Plan::Outdated | Plan::Inexact(_) => bail!(OUTDATED),
@@ -115,10 +124,10 @@ impl Pair {
                 !stop_writes,
                 "{state}. Its alarm would stop no client: promote it first, or leave --stop-writes out"
             );
-            self.console.note(&format!("warning: {state}"));
+            self.reporter.note(&format!("warning: {state}"));
         }
         let mut cutover = if scope.has_v3 {
-            Cutover::of_v3(from, stop_writes).await?
+            Cutover::of_v3(from, stop_writes, &*self.reporter).await?
         } else {
             Cutover::of_v2()
         };
@@ -126,7 +135,7 @@ impl Pair {
         if follow {
             let operator = async {
                 replicator.wait_for(|progress| progress.checkpoints > 0).await;
-                cutover.wait_for_operator(&*self.console).await
+                cutover.wait_for_operator(&*self.reporter).await
             };
             tokio::select! {
                 error = follow_with_reports(&replicator) => return Err(error.into()),
@@ -136,7 +145,7 @@ impl Pair {
         let mut promotion = Promotion::new(&replicator, cutover.fence().map(|alarm| alarm.id));
         let outcome = tokio::select! {
             never = promotion.send_heartbeats() => match never {},
-            outcome = cutover.run(&mut promotion, &*self.console) => outcome?,
+            outcome = cutover.run(&mut promotion, &*self.reporter) => outcome?,
         };
         report(&promotion.summary, scope, output);
         outcome.report(promotion.summary.expiry, output);
@@ -146,18 +155,18 @@ impl Pair {
     async fn confirm(
         &self,
         finished: Finished,
-        from: &GlobalFlags,
+        from: &impl Cluster,
         stop_writes: bool,
-        output: &mut Output,
+        output: &mut Report,
     ) -> Result<()> {
         if stop_writes && !finished.is_fenced {
             ensure!(finished.keys != ImportedKeys::Changed, REHEARSED);
             let ids = leases::list(self.source.client()?).await.map_err(Error::Source)?;
             let expiry = Expiry::of_copies(self.destination.client().await?, ids).await;
             let expiry = expiry.map_err(Error::Destination)?.context(REHEARSED)?;
-            let cutover = Cutover::of_v3(from, true).await?;
+            let cutover = Cutover::of_v3(from, true, &*self.reporter).await?;
             let outcome = cutover
-                .run(&mut Copied(&self.source, finished.revision), &*self.console)
+                .run(&mut Copied(&self.source, finished.revision), &*self.reporter)
                 .await?;
             outcome.report(expiry, output);
         } else if !finished.is_fenced {
@@ -230,41 +239,42 @@ pub async fn follow_with_reports(replicator: &Replicator<'_>) -> Error {
     }
 }
 
-/// Returns the reason if the import cannot be exact. Then nothing was changed.
-pub(super) async fn import(
-    live: &LiveFlags,
-    from: &GlobalFlags,
-    to: &GlobalFlags,
-    output: &mut Output,
-) -> Result<Option<&'static str>> {
-    let patience = if live.follow { Duration::MAX } else { PATIENCE };
-    let pair = match Pair::connect(from, to, live.v2, patience).await? {
-        Ok(pair) => pair,
-        Err(reason) => return Ok(Some(reason)),
+pub(super) async fn import<C: Cluster>(
+    options: &Options,
+    from: &C,
+    to: &C,
+    output: &mut Report,
+) -> Result<Attempt<()>> {
+    let patience = if options.follow { Duration::MAX } else { PATIENCE };
+    let pair = match Pair::connect(from, to, options.v2, patience, output.reporter.clone()).await? {
+        Attempt::Exact(pair) => pair,
+        Attempt::Impossible(reason) => return Ok(Attempt::Impossible(reason)),
     };
     match pair.plan {
         Plan::Exact(scope) | Plan::Done(Finished { scope, .. }) => warn_of_omissions(&pair, scope, from).await?,
         Plan::Outdated | Plan::Inexact(_) => {}
     }
-    match (live.dry_run, &pair.plan) {
-        (_, Plan::Outdated) if live.replace => return Ok(Some("the new cluster has data of an earlier import")),
+    match (options.dry_run, &pair.plan) {
+        (_, Plan::Outdated) if options.replace => {
+            return Ok(Attempt::Impossible("the new cluster has data of an earlier import"));
+        }
         (_, Plan::Outdated | Plan::Inexact(_)) => bail!(OUTDATED),
-        (_, Plan::Done(done)) if live.replace && !done.is_fenced && done.keys != ImportedKeys::Unchanged => {
-            return Ok(Some("the new cluster has data of an earlier import"));
+        (_, Plan::Done(done)) if options.replace && !done.is_fenced && done.keys != ImportedKeys::Unchanged => {
+            return Ok(Attempt::Impossible("the new cluster has data of an earlier import"));
         }
         // Behind a fence, those changes are probably the only copy of what clients have written since the cutover.
-        (_, Plan::Done(done)) if live.replace && done.keys == ImportedKeys::Changed => bail!(REHEARSED),
-        (false, _) => pair.finish(from, live.follow, live.stop_writes, output).await?,
+        (_, Plan::Done(done)) if options.replace && done.keys == ImportedKeys::Changed => bail!(REHEARSED),
+        (false, _) => pair.finish(from, options.follow, options.stop_writes, output).await?,
         (true, Plan::Exact(_)) => {
-            preview(&pair.source, live.v2, output).await?;
-            live.preview(0, None, output);
+            preview(&pair.source, options.v2, output).await?;
+            options.preview(0, None, output);
         }
         (true, Plan::Done(done)) => output.line(format_args!("would copy nothing, because {}", state_of(*done))),
     }
-    Ok(None)
+    Ok(Attempt::Exact(()))
 }
 
-async fn preview(source: &Source, only_v2: bool, output: &mut Output) -> Result<()> {
+async fn preview(source: &Source, only_v2: bool, output: &mut Report) -> Result<()> {
     if only_v2 {
         output.line(format_args!(
             "would copy the v2 keys of index {} with their indexes",
@@ -286,9 +296,9 @@ async fn preview(source: &Source, only_v2: bool, output: &mut Output) -> Result<
     Ok(())
 }
 
-pub async fn warn_of_omissions(pair: &Pair, scope: StandbySource, from: &GlobalFlags) -> Result<()> {
+pub async fn warn_of_omissions(pair: &Pair, scope: StandbySource, from: &impl Cluster) -> Result<()> {
     if !scope.has_v3 && !pair.source.is_quorate() {
-        pair.console.note(&format!("warning: {}", v2::UNREADABLE));
+        pair.reporter.note(&format!("warning: {}", v2::UNREADABLE));
     }
     let standby = pair.destination.status().await?.standby.unwrap_or_default();
     let mut imported = standby
@@ -296,18 +306,20 @@ pub async fn warn_of_omissions(pair: &Pair, scope: StandbySource, from: &GlobalF
         .into_iter()
         .chain(standby.earlier.and_then(|earlier| earlier.source));
     let has_v2 = scope.has_v2 || imported.any(|source| source.has_v2 && source.cluster_id == scope.cluster_id);
-    if !has_v2
-        && tokio::time::timeout(V2_PROBE_TIMEOUT, has_v2_data(from))
-            .await
-            .is_ok_and(|has| has.is_some())
-    {
-        pair.console
+    let may_have_v2 = async {
+        match from.v2_client().await {
+            Ok(client) => presence(&client).await != Presence::NotFound,
+            Err(_) => false,
+        }
+    };
+    if !has_v2 && tokio::time::timeout(V2_PROBE_TIMEOUT, may_have_v2).await == Ok(true) {
+        pair.reporter
             .note("warning: not copied: the old cluster's v2 keys. Run the import again with --v2");
     }
     Ok(())
 }
 
-fn report(summary: &Summary, scope: StandbySource, output: &mut Output) {
+fn report(summary: &Summary, scope: StandbySource, output: &mut Report) {
     let Summary {
         standby, leases, users, ..
     } = summary;

@@ -27,11 +27,9 @@ use self::changes::{ChangeStream, newest};
 use self::comparison::compare_with_leases;
 use self::preflight::Preflight;
 use super::cutover::{Cutover, Outcome};
-use super::{LiveFlags, PATIENCE, bump, logins, text};
-use crate::common::{GlobalFlags, Output};
+use super::{Options, PATIENCE, bump, logins, text};
 use crate::key_copier::Copier;
-use crate::progress::{Console, note};
-use crate::source_flags::client;
+use crate::{Cluster, Report};
 
 /// The new cluster's revision becomes this much higher than the old one's, which may still grow during the import.
 const BUMP: i64 = 1_000_000_000;
@@ -40,42 +38,42 @@ const OPS_MAX: usize = 127;
 
 /// `reason`: why the import cannot be exact.
 pub async fn run(
-    live: &LiveFlags,
-    source: &GlobalFlags,
-    destination: &GlobalFlags,
+    options: &Options,
+    source: &impl Cluster,
+    destination: &impl Cluster,
     reason: &str,
-    output: &mut Output,
+    output: &mut Report,
 ) -> Result<()> {
+    let reporter = output.reporter.clone();
     let mut copy = Copier {
-        from: client(source, "old").await?,
-        to: client(destination, "new").await?,
-        prefix: live.prefix.clone().into_bytes(),
-        new_prefix: live.new_prefix().to_owned().into_bytes(),
+        from: source.patient_client("old").await?,
+        to: destination.patient_client("new").await?,
+        prefix: options.prefix.clone().into_bytes(),
+        new_prefix: options.new_prefix().to_owned().into_bytes(),
         ops_max: OPS_MAX,
         retry_timeout: PATIENCE,
         claim: None,
     };
-    reject_same_cluster(&copy, live.stop_writes).await?;
-    let preflight = Preflight::take(&copy, live).await?;
-    note(format_args!(
+    reject_same_cluster(&copy, options.stop_writes).await?;
+    let preflight = Preflight::take(&copy, options).await?;
+    reporter.note(&format!(
         "warning: the import is not exact, because {reason}. It keeps the values, the order of creation and the leases. Not \
          copied: revisions, versions and history, users and roles, and v2 keys (see --v2). The new cluster's own history \
          will be compacted"
     ));
-    if live.stop_writes {
+    if options.stop_writes {
         preflight::may_raise_alarms(&copy.from).await?;
     }
     if logins::would_be_open(&copy).await? {
         bail!(logins::WOULD_BE_OPEN);
     }
-    let mut cutover = Cutover::of_v3(source, live.stop_writes).await?;
-    let console = Console::default();
-    if live.dry_run {
+    let mut cutover = Cutover::of_v3(source, options.stop_writes, &*reporter).await?;
+    if options.dry_run {
         output.line(format_args!(
             "would copy {} keys of revision {}",
             preflight.old_keys, preflight.claim.old_revision
         ));
-        live.preview(preflight.new_keys, preflight.obstacle(&copy, live).await?, output);
+        options.preview(preflight.new_keys, preflight.obstacle(&copy, options).await?, output);
         return Ok(());
     }
     let is_fenced = match cutover.fence() {
@@ -84,19 +82,19 @@ pub async fn run(
         None => cutover.has_other_fence().await,
     };
     // An import that is to follow must wait for its operator before it raises a fence.
-    let has_to_follow = live.follow && (live.stop_writes || live.replace) && !is_fenced;
-    if !has_to_follow && preflight.is_done(&copy, live).await? {
+    let has_to_follow = options.follow && (options.stop_writes || options.replace) && !is_fenced;
+    if !has_to_follow && preflight.is_done(&copy, options).await? {
         if !preflight.is_bumped() {
             output
                 .warn("the new cluster's revisions do not continue the old one's: restart all clients when they move");
         }
-        if live.stop_writes {
+        if options.stop_writes {
             let mut copied = Copied {
                 copy: &copy,
                 revision: 0,
                 expiry: Expiry::default(),
             };
-            let outcome = cutover.run(&mut copied, &console).await?;
+            let outcome = cutover.run(&mut copied, &*reporter).await?;
             outcome.report(copied.expiry, output);
         } else if !is_fenced {
             Outcome::Writable.report(Expiry::default(), output);
@@ -105,7 +103,7 @@ pub async fn run(
         output.line("nothing was copied");
         return Ok(());
     }
-    if live.stop_writes && is_fenced && preflight.has_own_values(&copy).await? {
+    if options.stop_writes && is_fenced && preflight.has_own_values(&copy).await? {
         bail!(
             "the old cluster is fenced already, and the new one has values there that the old one lacks. Clients may have \
              written them since the cutover, so nothing was changed. To lose them, run this with --replace and without \
@@ -113,7 +111,7 @@ pub async fn run(
         );
     }
     let revision = preflight.claim.old_revision.saturating_add(BUMP);
-    copy.claim = Some(preflight.clear_destination(&copy, live).await?.into());
+    copy.claim = Some(preflight.clear_destination(&copy, options, &*reporter).await?.into());
     // Before the first key, so that no new revision equals one that a client remembers.
     match bump(destination, Bump { revision, v2_index: 0 }).await? {
             Ok(()) => output.line(format_args!(
@@ -124,12 +122,12 @@ pub async fn run(
             )),
         }
     let revision = creation_order::copy(&copy, output).await.context("copy the keys")?;
-    note(format_args!("copied the keys of revision {revision}"));
-    let mut stream = ChangeStream::new(&copy, revision, live.stop_writes).await?;
-    if live.follow {
-        stream.follow(cutover.wait_for_operator(&console)).await?;
+    reporter.note(&format!("copied the keys of revision {revision}"));
+    let mut stream = ChangeStream::new(&copy, revision, options.stop_writes, &*reporter).await?;
+    if options.follow {
+        stream.follow(cutover.wait_for_operator(&*reporter)).await?;
     }
-    let outcome = cutover.run(&mut stream, &console).await?;
+    let outcome = cutover.run(&mut stream, &*reporter).await?;
     stream.found.report(output)?;
     outcome.report(stream.expiry, output);
     Ok(())

@@ -9,11 +9,10 @@ use quorate_stream::{Error, is_denied};
 use quorate_types::proto::etcdserverpb::{AuthUserGetRequest, AuthenticateRequest};
 use quorate_types::proto::quorate::ReplicationStatus;
 
-use crate::common::GlobalFlags;
+use crate::Cluster;
 use crate::key_copier::Copier;
-use crate::source_flags::without_login;
-use crate::v2::client::{Body, Client as V2Client};
-use crate::v2::keys::path;
+use quorate_client::v2::Body;
+use quorate_client::v2::keys::path;
 
 pub const WOULD_BE_OPEN: &str = "the old cluster requires logins and the new one does not, and this import cannot copy the \
     users. Nothing was copied, because everyone could read the keys. Add users to the new cluster, run `auth enable` there, \
@@ -23,12 +22,10 @@ pub const WOULD_BE_OPEN: &str = "the old cluster requires logins and the new one
 pub async fn check_access_stays(
     source: &Client,
     status: &ReplicationStatus,
-    from: &GlobalFlags,
-    to: &GlobalFlags,
+    from: &impl Cluster,
+    to: &impl Cluster,
 ) -> Result<()> {
-    if matches!(from.credentials()?, Credentials::Password { .. })
-        || !requires_logins(source).await.map_err(Error::Source)?
-    {
+    if matches!(from.login()?, Credentials::Password { .. }) || !requires_logins(source).await.map_err(Error::Source)? {
         return Ok(());
     }
     if !is_root_at(source, to, status.accepts_certificates != Some(false)).await? {
@@ -42,7 +39,7 @@ pub async fn check_access_stays(
 }
 
 /// Whether the credentials in `to` are those of a user of `source` with the role root.
-pub async fn is_root_at(source: &Client, to: &GlobalFlags, accepts_certificates: bool) -> Result<bool> {
+pub async fn is_root_at(source: &Client, to: &impl Cluster, accepts_certificates: bool) -> Result<bool> {
     let is_root = async |name| match source.send(AuthUserGetRequest { name }).await {
         Ok(user) => Ok(user.roles.iter().any(|role| role == "root")),
         Err(status) if is_denied(&status) => Ok(false),
@@ -53,7 +50,7 @@ pub async fn is_root_at(source: &Client, to: &GlobalFlags, accepts_certificates:
     {
         return Ok(true);
     }
-    Ok(match to.credentials()? {
+    Ok(match to.login()? {
         // Only its issuer can tell.
         Credentials::Token(_) => true,
         Credentials::Password { user: name, password } => {
@@ -61,7 +58,7 @@ pub async fn is_root_at(source: &Client, to: &GlobalFlags, accepts_certificates:
                 let name = name.clone();
                 source.send(AuthenticateRequest { name, password }).await.is_ok()
             };
-            match to.fallback_password.clone() {
+            match to.fallback_password().map(str::to_owned) {
                 _ if !is_root(name.clone()).await? => false,
                 Some(fallback) => accepts(password).await || accepts(fallback).await,
                 None => accepts(password).await,
@@ -71,11 +68,11 @@ pub async fn is_root_at(source: &Client, to: &GlobalFlags, accepts_certificates:
     })
 }
 
-pub fn certificate_name(settings: &GlobalFlags) -> Result<Option<String>> {
-    let Some(file) = settings.cert.as_ref().filter(|file| !file.is_empty()) else {
+pub fn certificate_name(settings: &impl Cluster) -> Result<Option<String>> {
+    let Some(file) = settings.certificate_file() else {
         return Ok(None);
     };
-    let chain = quorate_runtime::tls::files::certificates(file.as_ref())?;
+    let chain = quorate_runtime::tls::files::certificates(file)?;
     Ok(chain
         .first()
         .and_then(|leaf| CertificateIdentity::of(leaf)?.common_name))
@@ -93,8 +90,8 @@ pub async fn v3_requires_logins(client: &Client) -> Result<bool> {
 }
 
 /// Whether a caller without a password is denied this v2 directory.
-pub async fn v2_requires_logins(settings: &GlobalFlags, directory: &str) -> Result<bool> {
-    let guest = V2Client::of(&without_login(settings).await?).await?;
+pub async fn v2_requires_logins(settings: &impl Cluster, directory: &str) -> Result<bool> {
+    let guest = settings.without_login().await?.v2_client().await?;
     let path = path(&format!("{directory}/"), &[("recursive", "true".to_owned())]);
     match guest.send(Method::GET, &path, Body::None).await {
         Err(error) if error.is_unauthorized() => Ok(true),

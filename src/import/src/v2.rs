@@ -19,11 +19,10 @@ pub use self::listing::source;
 use self::mirror::Mirror;
 use self::target::{Destination, Target};
 use super::cutover::Cutover;
-use super::{Difference, EMPTY_SOURCE, LiveFlags, bump, logins, occupied};
-use crate::common::{GlobalFlags, Output};
-use crate::progress::{Console, note};
-use crate::v2::client::{Body, Client, Error};
-use crate::v2::keys::{Node, parse_response, path};
+use super::{Difference, EMPTY_SOURCE, Options, bump, logins, occupied};
+use crate::{Cluster, Report};
+use quorate_client::v2::keys::{Node, parse_response, path};
+use quorate_client::v2::{Body, Client, Error};
 
 pub const UNREADABLE: &str = "not copied: hidden keys (names that begin with _) and the users of the v2 API, which the \
                               old cluster does not list. `import --data-dir` takes them";
@@ -43,10 +42,6 @@ type Entries = BTreeMap<String, Entry>;
 
 fn v2_error(error: Error) -> anyhow::Error {
     anyhow!("{error}")
-}
-
-async fn v2_client(settings: &GlobalFlags) -> Result<Client> {
-    Ok(Client::of(settings).await?)
 }
 
 /// Collects a node and all below it. `inherits`: a key gets the TTL of a directory above it if that expires first,
@@ -154,34 +149,35 @@ async fn reject_same_cluster(from: &Client, destination: &Destination, prefix: &
 
 /// `reason`: why the import cannot be exact.
 pub async fn run(
-    live: &LiveFlags,
-    source: &GlobalFlags,
-    settings: &GlobalFlags,
+    options: &Options,
+    source: &impl Cluster,
+    settings: &impl Cluster,
     reason: &str,
-    output: &mut Output,
+    output: &mut Report,
 ) -> Result<()> {
-    let from = v2_client(source).await.context("connect to the old cluster")?;
-    let destination = if live.v2_to_v3 {
-        Destination::V3(settings.client().await?)
+    let reporter = output.reporter.clone();
+    let from = source.v2_client().await.context("connect to the old cluster")?;
+    let destination = if options.v2_to_v3 {
+        Destination::V3(settings.quick_client().await?)
     } else {
         Destination::V2(Box::new(
-            v2_client(settings).await.context("connect to the new cluster")?,
+            settings.v2_client().await.context("connect to the new cluster")?,
         ))
     };
-    let prefix = &normalized(&live.prefix);
-    let new_prefix = &match &live.dest_prefix {
-        Some(given) if live.v2_to_v3 => given.trim_end_matches('/').to_owned(),
-        _ => normalized(live.new_prefix()),
+    let prefix = &normalized(&options.prefix);
+    let new_prefix = &match &options.dest_prefix {
+        Some(given) if options.v2_to_v3 => given.trim_end_matches('/').to_owned(),
+        _ => normalized(options.new_prefix()),
     };
-    let (entries, index) = all(&from, prefix, live.v2_to_v3)
+    let (entries, index) = all(&from, prefix, options.v2_to_v3)
         .await
         .context("read the old cluster")?;
-    let target = Target::new(destination, prefix, new_prefix, live.replace);
+    let target = Target::new(destination, prefix, new_prefix, options.replace);
     let present = target.entries().await.context("read the new cluster");
-    note(format_args!(
+    reporter.note(&format!(
         "warning: the import is not exact, because {reason}. The keys get new indexes"
     ));
-    note(format_args!("warning: {UNREADABLE}"));
+    reporter.note(&format!("warning: {UNREADABLE}"));
     if present.is_ok() && logins::v2_requires_logins(source, prefix).await? {
         let is_closed = match &target.destination {
             Destination::V2(_) => logins::v2_requires_logins(settings, new_prefix).await?,
@@ -190,20 +186,20 @@ pub async fn run(
         ensure!(is_closed, logins::WOULD_BE_OPEN);
     }
     let excess = match &present {
-        Ok(present) if present.is_empty() || live.replace => {
-            quotas::exceeded(settings, &target, &entries, present).await?
+        Ok(present) if present.is_empty() || options.replace => {
+            quotas::exceeded(settings, &target, &entries, present, &*reporter).await?
         }
         _ => None,
     };
-    if live.dry_run {
+    if options.dry_run {
         list(&entries, &target, output);
         match present.map(|present| present.len()) {
-            Ok(count) => live.preview(
+            Ok(count) => options.preview(
                 count as i64,
-                (count > 0 && !live.replace).then(|| occupied(count)).or(excess),
+                (count > 0 && !options.replace).then(|| occupied(count)).or(excess),
                 output,
             ),
-            Err(error) => live.preview(0, Some(format!("{error:#}")), output),
+            Err(error) => options.preview(0, Some(format!("{error:#}")), output),
         }
         return Ok(());
     }
@@ -213,7 +209,7 @@ pub async fn run(
         bail!(excess);
     }
     if !present.is_empty() {
-        if !live.replace {
+        if !options.replace {
             let found = compare(&entries, &target).await.context("compare the clusters")?;
             if found.count > 0 {
                 bail!(occupied(present.len()));
@@ -228,29 +224,29 @@ pub async fn run(
             .clear(&present)
             .await
             .context("delete the keys of the new cluster")?;
-        note(format_args!("deleted {} keys of the new cluster", present.len()));
+        reporter.note(&format!("deleted {} keys of the new cluster", present.len()));
     }
     let mut mirror = Mirror {
         from: &from,
+        reporter: &*reporter,
         prefix,
-        inherits: live.v2_to_v3,
+        inherits: options.v2_to_v3,
         target,
         copied: Entries::new(),
         index,
         changes: 0,
     };
     mirror.copy(entries).await?;
-    note(format_args!("copied the keys of index {index}"));
+    reporter.note(&format!("copied the keys of index {index}"));
     let mut cutover = Cutover::of_v2();
-    let console = Console::default();
-    if live.follow {
-        mirror.follow(cutover.wait_for_operator(&console)).await?;
+    if options.follow {
+        mirror.follow(cutover.wait_for_operator(&*reporter)).await?;
     }
-    let ended = cutover.run(&mut mirror, &console).await;
+    let ended = cutover.run(&mut mirror, &*reporter).await;
     ended.map_err(|error| anyhow!("{error}. The next run needs --replace"))?;
     // The name of a new entry of a queue is the index, so it must be higher than those of the copied ones.
     let v2_index = mirror.index;
-    if !live.v2_to_v3
+    if !options.v2_to_v3
         && let Err(why) = bump(settings, Bump { revision: 0, v2_index }).await?
     {
         output.warn(format_args!(
@@ -263,7 +259,7 @@ pub async fn run(
     found.report(output)
 }
 
-fn list(entries: &Entries, target: &Target<'_>, output: &mut Output) {
+fn list(entries: &Entries, target: &Target<'_>, output: &mut Report) {
     for (key, entry) in entries.iter().filter(|(_, entry)| !entry.has_children) {
         let kind = entry.value.as_ref().map_or(", an empty directory", |_| "");
         let ttl = entry.ttl.map_or_else(String::new, |ttl| format!(", ends in {ttl} s"));

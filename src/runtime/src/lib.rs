@@ -9,12 +9,14 @@
 //! * [`panics`]: a panic aborts the process in every build.
 //! * [`pause_detection`]: detects that the process was frozen or suspended.
 //! * [`background_thread`]: low-priority threads for large background work.
+//! * [`command_signals`]: the signals that stop or abort a command.
 //! * [`text_file`]: reads the files that people write.
 //! * [`rfc3339`]: formats times.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod background_thread;
+pub mod command_signals;
 pub mod error_chain;
 pub mod logging;
 pub mod memory_budget;

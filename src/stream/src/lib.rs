@@ -48,6 +48,11 @@ pub fn now_ms() -> i64 {
     i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// RFC 3339, in UTC.
+pub fn format_time(time_ms: i64) -> String {
+    format!("{:.3}", jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default())
+}
+
 /// The context of an error with a temporary file.
 pub fn temporary_space() -> String {
     let directory = std::env::temp_dir();

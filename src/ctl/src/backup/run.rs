@@ -11,6 +11,7 @@ use quorate_backup::encryption::Recipients;
 use quorate_backup::family::Family;
 use quorate_backup::writer::{self, Metrics, Options};
 use quorate_client::Client;
+use quorate_import::Cluster;
 use quorate_runtime::metrics::CONTENT_TYPE;
 use quorate_stream::source::Source;
 use quorate_stream::{Reporter, is_denied};
@@ -19,8 +20,8 @@ use tokio::net::TcpListener;
 use super::Location;
 use crate::common::{GlobalFlags, Output};
 use crate::progress::Console;
-use crate::signals::StopSignal;
-use crate::{source_flags, time_flags};
+use crate::time_flags;
+use quorate_runtime::command_signals::StopSignal;
 
 /// Copy all changes of the cluster at --endpoints, until Ctrl-C or SIGTERM
 ///
@@ -74,7 +75,7 @@ impl Arguments {
         };
         let console = Arc::new(Console::default());
         let metrics = Arc::new(Metrics::default());
-        let clients = source_flags::client_per_endpoint(cluster).await?;
+        let clients = cluster.client_per_endpoint().await?;
         if let Some(address) = &self.listen_metrics {
             serve_metrics(address, metrics.clone(), clients.clone()).await?;
         }

@@ -8,14 +8,14 @@ use quorate_backup::encryption::Identities;
 use quorate_backup::lineage_name;
 use quorate_backup::replay::{Replay, with_older_bases};
 use quorate_backup::undo::{Action, Past, Reason};
+use quorate_import::Cluster;
 use quorate_types::proto::quorate::ReplicationStatusRequest;
 use tokio::runtime::Runtime;
 
 use super::{Keys, Location, MomentFlags, choose};
 use crate::common::{GlobalFlags, Output};
-use crate::key_copier::range_of;
 use crate::progress::Console;
-use crate::source_flags;
+use quorate_import::key_copier::range_of;
 
 /// Put the v3 keys below a prefix of a serving cluster back as they were
 ///
@@ -43,7 +43,7 @@ pub struct Arguments {
 
 impl Arguments {
     pub fn run(self, runtime: &Runtime, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
-        let client = runtime.block_on(source_flags::client(cluster, "serving"))?;
+        let client = runtime.block_on(cluster.patient_client("serving"))?;
         let target = self.moment.target();
         let identities = Identities::read(&self.keys.identity)?;
         let family = self.location.open_for(runtime, target)?;

@@ -33,6 +33,12 @@ impl Output {
         let _ = writeln!(self.text, "{text}");
     }
 
+    pub fn add(&mut self, report: quorate_import::Report) {
+        report.lines.iter().for_each(|line| self.line(line));
+        report.warnings.iter().for_each(|warning| self.warn(warning));
+        self.has_cut_over |= report.has_cut_over;
+    }
+
     /// Repeated warnings are printed once.
     pub fn warn(&mut self, text: impl Display) {
         let line = format!("warning: {text}\n");
@@ -46,16 +52,6 @@ impl Output {
 pub fn print(to: &mut impl Write, text: &str) -> io::Result<()> {
     to.write_all(printable_lines(text).as_bytes())?;
     to.flush()
-}
-
-/// An error of the operating system in the words of Go, which has no number behind it.
-pub fn go_text(error: &impl ToString) -> String {
-    let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or_default();
-    let mut letters = text.chars();
-    letters
-        .next()
-        .map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }
 
 /// As etcd's tools show sizes: `20 kB`, `1.5 MB`.

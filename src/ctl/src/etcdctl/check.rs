@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{Session, Surplus};
 use crate::common::{BAD_FEATURE, BAD_INPUT, CommandResult, FAILED, Failure};
 use crate::progress;
-use crate::signals::StopSignal;
+use quorate_runtime::command_signals::StopSignal;
 
 const PERF_DURATION: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

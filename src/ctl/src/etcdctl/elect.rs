@@ -12,7 +12,7 @@ use quorate_types::proto::mvccpb::event::EventType;
 use super::wait_queue::{DEFAULT_TTL_SECS, SessionLease, Waiter, cancelled};
 use super::{Session, bytes, long_running};
 use crate::common::{CommandResult, FAILED, Failure};
-use crate::signals::StopSignal;
+use quorate_runtime::command_signals::StopSignal;
 
 #[derive(Debug, Args)]
 pub struct Elect {

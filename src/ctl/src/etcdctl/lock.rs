@@ -11,7 +11,7 @@ use super::wait_queue::{DEFAULT_TTL_SECS, SessionLease, Waiter, cancelled};
 use super::{Session, bytes};
 use crate::common::{CommandResult, FAILED, Failure};
 use crate::progress::note;
-use crate::signals::StopSignal;
+use quorate_runtime::command_signals::StopSignal;
 
 #[derive(Debug, Args)]
 pub struct Lock {

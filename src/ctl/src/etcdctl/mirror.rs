@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::{Session, long_running, one};
 use crate::common::{CommandResult, FAILED, Failure, GlobalFlags, prompt_password};
-use crate::key_copier::Copier;
+use quorate_import::key_copier::Copier;
 
 /// How often the number of written keys is shown.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{explain, json_line, shown, table, with_bytes, with_client};
 use crate::common::{GlobalFlags, Output, size};
-use crate::signals::StopSignal;
+use quorate_runtime::command_signals::StopSignal;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// A shorter stage would be shown as 0.0 ms.

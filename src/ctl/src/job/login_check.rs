@@ -4,10 +4,11 @@
 use anyhow::{Result, ensure};
 use clap::Parser;
 use quorate_datadir::Staging;
+use quorate_import::Cluster;
 
 use crate::common::{Dialect, GlobalFlags, runtime};
-use crate::import::logins::{certificate_name, is_root_at, v3_requires_logins};
-use crate::source_flags::{self, SourceFlags};
+use crate::source_flags::SourceFlags;
+use quorate_import::logins::{certificate_name, is_root_at, v3_requires_logins};
 
 #[derive(Parser)]
 #[command(no_binary_name = true)]
@@ -43,7 +44,7 @@ pub fn of_source(command: &[String]) -> Result<()> {
     let mut settings = source.flags.settings(&controller).unwrap_or_default();
     settings.dial_timeout = Some("20s".to_owned());
     runtime()?.block_on(async {
-        let client = source_flags::client(&settings, "old").await?;
+        let client = settings.patient_client("old").await?;
         let has_access = !v3_requires_logins(&client).await? || is_root_at(&client, &controller, true).await?;
         ensure!(has_access, refusal(&controller)?);
         Ok(())

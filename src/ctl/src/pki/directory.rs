@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Error, Result, anyhow};
-use quorate_datadir::atomic_file;
+use quorate_os::atomic_file;
 use quorate_pki::names::Name;
 use quorate_pki::{Certificate, Role};
 

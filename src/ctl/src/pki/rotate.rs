@@ -15,7 +15,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_datadir::atomic_file::{remove, rename};
+use quorate_os::atomic_file::{remove, rename};
 use quorate_pki::authority::{certificate_of, new_key};
 use quorate_pki::lifetime::Lifetime;
 use quorate_pki::{Authority, Certificate, bundle};

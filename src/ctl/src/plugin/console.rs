@@ -54,7 +54,7 @@ impl Console {
         print(out, &format!("http://127.0.0.1:{}{path}\n", port_in(&line)?.0))?;
         let runtime = runtime()?;
         runtime.block_on(async {
-            let mut stop = crate::signals::StopSignal::new()?;
+            let mut stop = quorate_runtime::command_signals::StopSignal::new()?;
             while console.0.try_wait()?.is_none() && forwarder.0.try_wait()?.is_none() {
                 if tokio::time::timeout(std::time::Duration::from_millis(500), stop.received())
                     .await

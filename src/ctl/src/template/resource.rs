@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use quorate_datadir::atomic_file::{self, StagedFile};
+use quorate_os::atomic_file::{self, StagedFile};
 
 use super::selection::Selection;
 use super::source::Values;

@@ -18,10 +18,11 @@ use super::resource::Resource;
 use super::selection::{Selection, Subtree};
 use super::{DEBOUNCE, RETRY_DELAY};
 use crate::common::{Failure, GlobalFlags};
-use crate::key_copier::{Pages, range_of};
 use crate::progress::note;
-use crate::v2::client as v2;
-use crate::v2::keys::{Node, parse_response, path};
+use crate::v2::connect::with_v3_flags;
+use quorate_client::v2;
+use quorate_client::v2::keys::{Node, parse_response, path};
+use quorate_import::key_copier::{Pages, range_of};
 
 /// For one v2 request to one member, unless `--command-timeout` is given.
 const V2_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +56,7 @@ impl Source {
             },
             v2: match only {
                 Some(Api::V3) => None,
-                _ => Some(v2::Client::of(settings).await?.with_timeout(v2_timeout)),
+                _ => Some(with_v3_flags(settings).await?.with_timeout(v2_timeout)),
             },
             has_v2_keys: AtomicBool::new(false),
             v2_warning: Once::new(),

@@ -7,10 +7,10 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::client::{Body, Client, read};
-use super::keys::escaped;
 use super::{Session, bad_args, text};
 use crate::common::{CommandResult, Failure, prompt_password};
+use quorate_client::v2::keys::escaped;
+use quorate_client::v2::{Body, Client, read};
 
 #[derive(Debug, Subcommand)]
 pub enum User {

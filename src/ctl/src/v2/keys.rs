@@ -2,13 +2,11 @@
 
 use std::ffi::OsString;
 
-use bytes::Bytes;
 use clap::Args;
-use http::{Method, Response};
-use serde::Deserialize;
-use url::form_urlencoded::Serializer;
+use http::Method;
+use quorate_client::v2::keys::{KeysResponse, Node, encoded, parse_response, path};
+use quorate_client::v2::{Body, Client, Error};
 
-use super::client::{Body, Client, Error, read};
 use super::{BAD_ARGS, Session, bad_args, text, value_or_input};
 use crate::common::json::{self, Object};
 use crate::common::{CommandResult, Failure};
@@ -108,71 +106,6 @@ pub struct Directory {
     /// Seconds until the directory is removed
     #[arg(long, default_value_t = 0)]
     ttl: i64,
-}
-
-/// A key or a directory, as the server describes it.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Node {
-    pub key: String,
-    pub dir: bool,
-    pub value: String,
-    pub nodes: Option<Vec<Node>>,
-    pub created_index: u64,
-    pub modified_index: u64,
-    pub expiration: Option<String>,
-    pub ttl: i64,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-pub struct KeysResponse {
-    pub action: String,
-    #[serde(default)]
-    pub node: Node,
-    #[serde(rename = "prevNode")]
-    pub before: Option<Node>,
-    /// The index of the store, from a header.
-    #[serde(skip)]
-    pub index: u64,
-}
-
-/// Text for the part after `?`, or for a form.
-pub fn encoded(pairs: &[(&str, String)]) -> String {
-    Serializer::new(String::new()).extend_pairs(pairs).finish()
-}
-
-/// The path of a request for a key. Surplus slashes are left out.
-pub fn path(key: &str, query: &[(&str, String)]) -> String {
-    let mut segments = Vec::new();
-    for segment in key.split('/') {
-        match segment {
-            "" | "." => {}
-            ".." => drop(segments.pop()),
-            segment => segments.push(escaped(segment)),
-        }
-    }
-    let mut path = format!("/v2/keys/{}", segments.join("/"));
-    if !query.is_empty() {
-        path += "?";
-        path += &encoded(query);
-    }
-    path
-}
-
-/// A segment of a path. Only forms write a blank as a plus sign.
-pub fn escaped(segment: &str) -> String {
-    let escaped: String = url::form_urlencoded::byte_serialize(segment.as_bytes()).collect();
-    escaped.replace('+', "%20")
-}
-
-pub fn parse_response(response: &Response<Bytes>) -> Result<KeysResponse, Error> {
-    let mut read: KeysResponse = read(response)?;
-    let index = response
-        .headers()
-        .get("x-etcd-index")
-        .and_then(|value| value.to_str().ok());
-    read.index = index.and_then(|index| index.parse().ok()).unwrap_or_default();
-    Ok(read)
 }
 
 async fn send(client: &Client, method: Method, path: &str, body: Body) -> Result<KeysResponse, Error> {
@@ -383,24 +316,5 @@ impl Rm {
 impl Rmdir {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         delete(session, &self.key, vec![("dir", "true".to_owned())]).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_keep_the_text_of_the_key() {
-        for (key, wanted) in [
-            ("a", "/v2/keys/a"),
-            ("//a/./b/", "/v2/keys/a/b"),
-            ("/a/../b c+d?é", "/v2/keys/b%20c%2Bd%3F%C3%A9"),
-            ("/", "/v2/keys/"),
-        ] {
-            assert_eq!(path(key, &[]), wanted);
-        }
-        let query = [("prevValue", "a b&c".to_owned())];
-        assert_eq!(path("k", &query), "/v2/keys/k?prevValue=a+b%26c");
     }
 }

@@ -7,9 +7,10 @@ use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::client::{Body, Client, Error, Member as MemberInfo, read};
+use super::connect;
 use super::{NOT_HEALTHY, SERVER_ERROR, Session, bad_args, text};
 use crate::common::{CommandResult, Failure};
+use quorate_client::v2::{Body, Client, Error, Member as MemberInfo, read};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -151,8 +152,8 @@ async fn update(mut session: Session<'_>, id: String, urls: String) -> CommandRe
 impl Health {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         let Session { global, out, err } = session;
-        let client = Client::new(global, err).await?;
-        client.log_endpoints();
+        let client = connect::with_v2_flags(global, err).await?;
+        connect::log_endpoints(&client);
         let members = match client.members().await {
             Ok(members) => members,
             Err(error) => {

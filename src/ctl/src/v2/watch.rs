@@ -5,10 +5,11 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 
-use super::client::{Client, Error};
-use super::keys::{KeysResponse, key_of, parse_response, path, show};
+use super::keys::{key_of, show};
 use super::{BAD_ARGS, Session, bad_args};
 use crate::common::{CommandResult, Failure};
+use quorate_client::v2::keys::{KeysResponse, parse_response, path};
+use quorate_client::v2::{Client, Error};
 
 #[derive(Debug, Args)]
 pub struct Watch {

@@ -13,10 +13,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::comparison::compare_each;
 use super::{delete_key, leases};
-use crate::import::{Difference, logins, text};
 use crate::key_copier::claim::{is_marker, marker_key};
 use crate::key_copier::{Copier, range_of};
-use crate::progress::{Console, note};
+use crate::{Difference, logins, text};
 
 /// How often the progress is reported while changes are followed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -29,6 +28,7 @@ const CATCH_UPS_MAX: usize = 10;
 
 pub struct ChangeStream<'a> {
     copy: &'a Copier,
+    reporter: &'a dyn Reporter,
     watch: Watch,
     /// The watch covers all keys, so each revision has an event. Otherwise only a comparison proves that none is missing.
     sees_all: bool,
@@ -45,7 +45,7 @@ pub struct ChangeStream<'a> {
 }
 
 impl<'a> ChangeStream<'a> {
-    pub async fn new(copy: &'a Copier, revision: i64, with_fence: bool) -> Result<Self> {
+    pub async fn new(copy: &'a Copier, revision: i64, with_fence: bool, reporter: &'a dyn Reporter) -> Result<Self> {
         // Only a fence is worth the other keys' events. etcd 3.5 lets users raise it who may not watch all keys.
         let all = if with_fence {
             watch(copy, b"", revision).await.ok()
@@ -54,6 +54,7 @@ impl<'a> ChangeStream<'a> {
         };
         Ok(Self {
             copy,
+            reporter,
             sees_all: all.is_some(),
             watch: match all {
                 Some(all) => all,
@@ -79,7 +80,7 @@ impl<'a> ChangeStream<'a> {
                 () = sleep_until(reported + REPORT_INTERVAL) => {
                     reported = Instant::now();
                     let newest = newest(self.copy).await?;
-                    note(format_args!("revision {} of {newest}, {} changes", self.at, self.changes));
+                    self.reporter.note(&format!("revision {} of {newest}, {} changes", self.at, self.changes));
                 }
                 // Dropping this between two responses loses nothing.
                 response = self.watch.next() => self.take(response).await?,
@@ -124,15 +125,12 @@ impl<'a> ChangeStream<'a> {
 
     /// Returns when all changes from before the call are copied.
     async fn catch_up(&mut self) -> Result<()> {
+        const TASK: &str = "revisions of the backlog";
         let revision = newest(self.copy).await?;
         let first = self.at;
-        let console = Console::default();
+        let total = revision.abs_diff(first);
         while self.at < revision {
-            console.progress(
-                "revisions of the backlog",
-                self.at.abs_diff(first),
-                revision.abs_diff(first),
-            );
+            self.reporter.progress(TASK, self.at.abs_diff(first), total);
             if !self.sees_all {
                 self.watch.request_progress().await;
             }
@@ -144,6 +142,7 @@ impl<'a> ChangeStream<'a> {
                 }
             }
         }
+        self.reporter.progress(TASK, total, total);
         Ok(())
     }
 
@@ -212,7 +211,7 @@ impl Transfer for ChangeStream<'_> {
         let copied = leases::copy(self.copy, &self.leased, self.with_fence).await;
         let (count, expiry) = copied.map_err(text).context("copy the leases")?;
         self.expiry = expiry;
-        note(format_args!(
+        self.reporter.note(&format!(
             "copied {} changes up to revision {}, and {count} leases",
             self.changes, self.at
         ));

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use crate::import::{Difference, text};
 use crate::key_copier::claim::is_marker;
 use crate::key_copier::{Copier, Pages};
+use crate::{Difference, text};
 
 /// Compares all keys with their values: those of the old cluster at the revision up to which they are copied, and those
 /// that the new one has now.

@@ -6,14 +6,12 @@ use std::os::unix::fs::FileExt;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use prost::Message;
-use quorate_stream::Reporter;
 use quorate_types::proto::mvccpb::KeyValue;
 
 use super::text;
-use crate::common::Output;
+use crate::Report;
 use crate::key_copier::claim::is_marker;
 use crate::key_copier::{Copier, Pages};
-use crate::progress::Console;
 
 /// Each create revision costs a round trip and a sync. So with more keys than this, those without a lease share them.
 const SEPARATE_KEYS_MAX: usize = 50_000;
@@ -27,10 +25,10 @@ struct Spooled {
 }
 
 /// Returns the revision of the old cluster that was copied.
-pub async fn copy(copy: &Copier, output: &mut Output) -> Result<i64> {
+pub async fn copy(copy: &Copier, output: &mut Report) -> Result<i64> {
     const SPACE: &str = "use a temporary file (TMPDIR names another directory)";
     let file = tempfile::tempfile().context(SPACE)?;
-    let console = Console::default();
+    let reporter = output.reporter.clone();
     let mut pages = Pages::new(&copy.from, &copy.prefix, 0);
     let mut writer = BufWriter::new(&file);
     let mut pairs = Vec::new();
@@ -46,7 +44,7 @@ pub async fn copy(copy: &Copier, output: &mut Output) -> Result<i64> {
             });
             offset += encoded.len() as u64;
         }
-        console.progress("keys read", pairs.len() as u64, pages.count.unsigned_abs());
+        reporter.progress("keys read", pairs.len() as u64, pages.count.unsigned_abs());
     }
     writer.flush().context(SPACE)?;
     pairs.sort_unstable_by_key(|pair| (pair.create_revision, pair.offset));
@@ -61,7 +59,7 @@ pub async fn copy(copy: &Copier, output: &mut Output) -> Result<i64> {
         let is_separate = !shares_revisions || kv.lease != 0;
         if bytes >= BATCH_BYTES || kv.create_revision != last.0 && (is_separate || last.1) {
             copy.write(std::mem::take(&mut batch)).await.map_err(text)?;
-            console.progress("keys written", done as u64, pairs.len() as u64);
+            reporter.progress("keys written", done as u64, pairs.len() as u64);
             bytes = 0;
         }
         bytes += pair.length as usize;

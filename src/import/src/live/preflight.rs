@@ -3,16 +3,16 @@
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use quorate_client::{Client, Code};
+use quorate_stream::Reporter;
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
 use super::comparison::{compare, compare_with_leases};
 use super::{BUMP, ChangeStream, delete_key, quotas, text};
-use crate::import::{EMPTY_SOURCE, LiveFlags, occupied};
 use crate::key_copier::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
 use crate::key_copier::{Copier, Pages};
-use crate::progress::note;
+use crate::{EMPTY_SOURCE, Options, occupied};
 
 /// The state of both clusters before the import writes anything.
 pub struct Preflight {
@@ -26,7 +26,7 @@ pub struct Preflight {
 }
 
 impl Preflight {
-    pub async fn take(copy: &Copier, live: &LiveFlags) -> Result<Self> {
+    pub async fn take(copy: &Copier, options: &Options) -> Result<Self> {
         let (old_keys, old) = count(&copy.from, &copy.prefix).await.context("read the old cluster")?;
         let (new_keys, new) = count(&copy.to, &copy.new_prefix)
             .await
@@ -34,7 +34,7 @@ impl Preflight {
         let origin = ImportSource {
             old_cluster: old.cluster_id,
             new_cluster: new.cluster_id,
-            prefix: live.prefix.clone(),
+            prefix: options.prefix.clone(),
         };
         let v2_error = read_marker(copy, MARKERS.into()).await?;
         Ok(Self {
@@ -51,10 +51,10 @@ impl Preflight {
     }
 
     /// Whether an earlier import has ended, and neither cluster has changed below the prefix since.
-    pub async fn is_done(&self, copy: &Copier, live: &LiveFlags) -> Result<bool> {
+    pub async fn is_done(&self, copy: &Copier, options: &Options) -> Result<bool> {
         // Equal values may also come from another tool, which has not kept the order and the leases.
         let has_marker = self.has_plain_marker || read_marker(copy, marker_key(&copy.new_prefix)).await?.is_some();
-        if self.new_keys == 0 || self.new_keys != self.old_keys || has_marker || !self.is_bumped() && live.replace {
+        if self.new_keys == 0 || self.new_keys != self.old_keys || has_marker || !self.is_bumped() && options.replace {
             return Ok(false);
         }
         let (found, _) = compare_with_leases(copy).await.context("compare the clusters")?;
@@ -70,14 +70,14 @@ impl Preflight {
     }
 
     /// The reason why the keys in the destination must not be replaced; `None` if they may.
-    pub async fn obstacle(&self, copy: &Copier, live: &LiveFlags) -> Result<Option<String>> {
-        if live.replace && self.old_keys == 0 && self.new_keys > 0 {
+    pub async fn obstacle(&self, copy: &Copier, options: &Options) -> Result<Option<String>> {
+        if options.replace && self.old_keys == 0 && self.new_keys > 0 {
             return Ok(Some(EMPTY_SOURCE.to_owned()));
         }
         if let Some(quota) = quotas::exceeded(copy).await? {
             return Ok(Some(quota));
         }
-        if self.new_keys == 0 || live.replace {
+        if self.new_keys == 0 || options.replace {
             return Ok(None);
         }
         let refusal = occupied(self.new_keys);
@@ -107,15 +107,20 @@ impl Preflight {
     }
 
     /// Leaves the destination without keys below the prefix, or fails and leaves it unchanged.
-    pub async fn clear_destination(mut self, copy: &Copier, live: &LiveFlags) -> Result<Claim> {
-        if let Some(obstacle) = self.obstacle(copy, live).await? {
+    pub async fn clear_destination(
+        mut self,
+        copy: &Copier,
+        options: &Options,
+        reporter: &dyn Reporter,
+    ) -> Result<Claim> {
+        if let Some(obstacle) = self.obstacle(copy, options).await? {
             bail!(obstacle);
         }
         if self.new_keys > 0 {
-            self.validate(copy).await.context("nothing was deleted")?;
+            self.validate(copy, reporter).await.context("nothing was deleted")?;
         }
         self.claim
-            .begin(copy, live.replace)
+            .begin(copy, options.replace)
             .await
             .map_err(text)
             .context("write to the new cluster")?;
@@ -123,20 +128,20 @@ impl Preflight {
             delete_key(copy, MARKERS.into()).await?;
         }
         if self.new_keys > 0 {
-            note(format_args!("deleted {} keys of the new cluster", self.new_keys));
+            reporter.note(&format!("deleted {} keys of the new cluster", self.new_keys));
         }
         Ok(self.claim)
     }
 
     /// Tries each kind of request that the import will send, without an effect.
-    async fn validate(&self, copy: &Copier) -> Result<()> {
+    async fn validate(&self, copy: &Copier, reporter: &dyn Reporter) -> Result<()> {
         let mut pages = Pages::new(&copy.from, &copy.prefix, 0);
         let mut largest = None;
         while let Some(page) = pages.next().await.map_err(text).context("read the old cluster")? {
             let pairs = page.into_iter().filter(|kv| !is_marker(&kv.key));
             largest = pairs.chain(largest).max_by_key(|kv| kv.key.len() + kv.value.len());
         }
-        ChangeStream::new(copy, pages.revision, false).await?;
+        ChangeStream::new(copy, pages.revision, false, reporter).await?;
         read_leases(&copy.from)
             .await
             .context("read the leases of the old cluster")?;

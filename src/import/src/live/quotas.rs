@@ -4,8 +4,8 @@ use anyhow::{Context, Result};
 use quorate_types::proto::inspectpb::{PrefixQuota, UsageRequest};
 
 use super::text;
-use crate::import::quotas::{excess, read};
 use crate::key_copier::{Copier, Pages};
+use crate::quotas::{excess, read};
 
 /// Describes the first quota that they would exceed.
 pub async fn exceeded(copy: &Copier) -> Result<Option<String>> {

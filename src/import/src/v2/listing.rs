@@ -12,17 +12,17 @@ use quorate_stream::source::Source;
 use quorate_stream::source::v2::{Nodes, V2Api};
 use quorate_types::proto::quorate::V2Node;
 
-use super::{look_up, v2_client, v2_error};
-use crate::common::GlobalFlags;
-use crate::v2::client::{Body, Client, Error};
-use crate::v2::keys::{Node, parse_response, path};
+use super::{look_up, v2_error};
+use crate::Cluster;
+use quorate_client::v2::keys::{Node, parse_response, path};
+use quorate_client::v2::{Body, Client, Error};
 
 /// A key that does not exist, to read the index without a listing.
 const PROBE: &str = "/_quoratectl-probe";
 
-pub async fn source(from: &GlobalFlags, to: &GlobalFlags, reporter: Arc<dyn Reporter>) -> Result<Source> {
-    let from = v2_client(from).await.context("connect to the old cluster")?;
-    let to = v2_client(to).await.context("connect to the new cluster")?;
+pub async fn source(from: &impl Cluster, to: &impl Cluster, reporter: Arc<dyn Reporter>) -> Result<Source> {
+    let from = from.v2_client().await.context("connect to the old cluster")?;
+    let to = to.v2_client().await.context("connect to the new cluster")?;
     let response = root(&from, false)
         .await
         .map_err(v2_error)

@@ -7,8 +7,7 @@ use tokio::time::{Duration, Instant, sleep};
 
 use super::target::Target;
 use super::{Entries, Entry, all};
-use crate::progress::Console;
-use crate::v2::client::Client;
+use quorate_client::v2::Client;
 
 /// Between two listings. A watch would miss the refreshes of TTLs, and fall behind a busy server.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -16,6 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Keeps the keys of the new cluster equal to the last listing of the old one.
 pub struct Mirror<'a> {
     pub from: &'a Client,
+    pub reporter: &'a dyn Reporter,
     pub prefix: &'a str,
     /// See [`super::collect`].
     pub inherits: bool,
@@ -42,13 +42,12 @@ impl Mirror<'_> {
         }
         let is_changed = |key, new: &Entry| self.copied.get(key).is_none_or(|old| old.version != new.version);
         let changed: Vec<_> = entries.iter().filter(|(key, new)| is_changed(*key, new)).collect();
-        let console = Console::default();
         for (done, (key, entry)) in changed.iter().enumerate() {
             self.target
                 .set(key, entry)
                 .await
                 .with_context(|| format!("copy {key}"))?;
-            console.progress("keys", done as u64 + 1, changed.len() as u64);
+            self.reporter.progress("keys", done as u64 + 1, changed.len() as u64);
         }
         self.changes += (removed.len() + changed.len()) as u64;
         self.copied = entries;

@@ -4,29 +4,30 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use quorate_stream::Reporter;
 use quorate_types::proto::inspectpb::PrefixQuota;
 
 use super::target::{Destination, Target, Values};
 use super::{Entries, is_within};
-use crate::common::GlobalFlags;
-use crate::import::quotas::{excess, read};
-use crate::progress::note;
+use crate::Cluster;
+use crate::quotas::{excess, read};
 
 /// What a quota counts: each key with the length of its value.
 type Sizes = BTreeMap<String, usize>;
 
 /// Describes the first quota that `entries` would exceed in the place of `present`.
 pub async fn exceeded(
-    settings: &GlobalFlags,
+    settings: &impl Cluster,
     target: &Target<'_>,
     entries: &Entries,
     present: &Values,
+    reporter: &dyn Reporter,
 ) -> Result<Option<String>> {
     let quotas = match &target.destination {
         Destination::V3(client) => read(client).await?,
         // Only the v3 API has the limits, and a login of the v2 API need not be valid there.
-        Destination::V2(_) => read(&settings.client().await?).await.unwrap_or_else(|error| {
-            note(format_args!("warning: the quotas were not checked: {error:#}"));
+        Destination::V2(_) => read(&settings.quick_client().await?).await.unwrap_or_else(|error| {
+            reporter.note(&format!("warning: the quotas were not checked: {error:#}"));
             Vec::new()
         }),
     };

@@ -11,11 +11,11 @@ use quorate_types::proto::etcdserverpb::{
 };
 
 use super::{Entries, Entry, all, top_names, v2_error};
-use crate::import::text;
 use crate::key_copier::claim::{self, conflict};
 use crate::key_copier::{Pages, range_of};
-use crate::v2::client::{Body, Client, Error};
-use crate::v2::keys::{encoded, parse_response, path};
+use crate::text;
+use quorate_client::v2::keys::{encoded, parse_response, path};
+use quorate_client::v2::{Body, Client, Error};
 
 /// Keys with their values. `None`: an empty directory.
 pub type Values = BTreeMap<String, Option<String>>;

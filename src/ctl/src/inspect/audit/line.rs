@@ -1,4 +1,4 @@
-//! One line of an audit log, and what it says about a key. `docs/audit.md` describes the fields.
+//! One line of an audit log, and what it says about a key. `docs/operate/audit-log.md` describes the fields.
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
