@@ -31,6 +31,15 @@ pub fn collect() {
     }
 }
 
+/// Whether the build has missed the settings of `.cargo/config.toml`, as `cargo install --git` does.
+pub fn has_large_pages() -> bool {
+    // SAFETY: the call only computes a number.
+    #[allow(unsafe_code)]
+    let size = unsafe { libmimalloc_sys::mi_good_size(100 << 10) };
+    // Only large pages have this size class.
+    size == 112 << 10
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -44,13 +53,9 @@ mod tests {
         unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }
     }
 
-    /// With large pages, a block of this size would come from the size class of 112 KiB.
     #[test]
     fn large_pages_are_disabled() {
-        // SAFETY: the call only computes a number.
-        #[allow(unsafe_code)]
-        let size = unsafe { libmimalloc_sys::mi_good_size(100 << 10) };
-        assert_ne!(size, 112 << 10, "the build lacks the settings of .cargo/config.toml");
+        assert!(!has_large_pages(), "the build lacks the settings of .cargo/config.toml");
     }
 
     /// A later version of mimalloc may use this number for another setting.

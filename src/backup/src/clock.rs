@@ -8,8 +8,10 @@
 //!        └──────────────► position
 //! ```
 
-use crate::headers::{Base, Jump, Moment, format_time};
+use crate::format_time;
+use crate::headers::{Base, Jump, Moment};
 use crate::{Error, Result};
+use quorate_store::planted;
 
 /// A member sends a checkpoint at least once a second. After a longer pause, the backup was not running.
 pub const CHECKPOINT_PAUSE_MAX_MS: i64 = 2000;

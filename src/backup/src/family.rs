@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate_store::planted;
 use quorate_stream::Reporter;
 
 use crate::catalog::{Catalog, Depth};

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use quorate_stream::format_time;
 use quorate_types::proto::quorate::Checkpoint;
 use serde::{Deserialize, Serialize};
 
@@ -79,11 +80,6 @@ impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (revision {})", format_time(self.time_ms), self.revision)
     }
-}
-
-/// RFC 3339, in UTC.
-pub fn format_time(time_ms: i64) -> String {
-    format!("{:.3}", jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default())
 }
 
 /// The head and each base have a copy, so that a backup outlives this object.

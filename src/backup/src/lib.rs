@@ -14,17 +14,6 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-/// Whether a test has planted this fault, to show that the search finds it.
-macro_rules! planted {
-    ($bug:ident) => {{
-        #[cfg(test)]
-        let is_planted = crate::tests::Bug::$bug.is_planted();
-        #[cfg(not(test))]
-        let is_planted = false;
-        is_planted
-    }};
-}
-
 pub mod catalog;
 mod clock;
 pub mod encryption;
@@ -43,5 +32,6 @@ pub mod verify;
 pub mod writer;
 
 pub use error::{Error, Result};
-pub use headers::{Base, Moment, format_time, lineage_name};
+pub use headers::{Base, Moment, lineage_name};
+pub use quorate_stream::format_time;
 pub use target::Target;

@@ -1,5 +1,6 @@
 //! Deletes what is needed only for moments before a given time.
 
+use quorate_store::planted;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};

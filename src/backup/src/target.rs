@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::headers::format_time;
+use crate::format_time;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {

@@ -8,29 +8,3 @@ mod every_call;
 mod faulty_store;
 mod search;
 mod world;
-
-use std::cell::Cell;
-
-thread_local! {
-    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
-}
-
-/// Faults of release 0.3.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
-    RevisionIsIdentity,
-    StrangerAdmitted,
-    LastLineageWins,
-    ConstantBump,
-    HealthFromMemory,
-    KeyChangeIgnored,
-    PruneUnchecked,
-    OwnClockPrunes,
-    ClockTrusted,
-}
-
-impl Bug {
-    pub fn is_planted(self) -> bool {
-        PLANTED.get() == Some(self)
-    }
-}

@@ -9,7 +9,7 @@
 //! member votes in only one of the two clusters, and only one of them can have a quorum.
 //!
 //! * [`EtcdDirectory`] — the way here. The server decides with the other members when it is taken;
-//! * [`plan`] — what the members tell each other; [`to_etcd()`] — the way back, from the data or from the [`original`];
+//! * [`plan`] — what the members decide; [`to_etcd()`] — the way back, from the data or from the [`original`];
 //! * [`layout`] — links and mount points.
 
 mod layout;
@@ -30,11 +30,12 @@ use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId};
 use tracing::{info, warn};
 
-pub use self::plan::{ListedMember, LogState, Plan, Survey};
+pub use self::plan::Plan;
 use self::swap::{Direction, Swap};
 pub use self::to_etcd::{Reverted, Way, Written, to_etcd};
 use crate::dir::Paths;
 use crate::restore::Source;
+use crate::survey::{ListedMember, Survey};
 use crate::{DataDir, History, InitialMembers, Record};
 
 /// Beside the data, a member accepts writes only with the reserve of its store and two segments of its log, of 64 MiB each.

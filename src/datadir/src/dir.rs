@@ -17,7 +17,6 @@
 //!
 //! The inspection comes first and writes nothing, so a directory of another owner or program is refused unchanged.
 
-pub mod atomic_file;
 mod boot_counter;
 mod error;
 mod founding_promise;
@@ -25,9 +24,11 @@ mod identity;
 mod lock;
 mod permissions;
 mod removed_member;
+pub(crate) mod small_file;
 mod superseded;
 
 use quorate_etcdfile::wal::is_segment;
+use quorate_os::atomic_file;
 use quorate_types::ClusterId;
 use std::fs::File;
 use std::io;

@@ -2,11 +2,12 @@
 //! agree on what it contains and on what counts as corrupt. `FORMAT.md` describes the files.
 //!
 //! * [`inspect()`] — what a directory contains, without a write;
-//! * [`DataDir`] — its layout, locks, identity and markers; [`atomic_file`] — replaces a file, also for `quoratectl`;
+//! * [`DataDir`] — its layout, locks, identity and markers;
 //! * [`open`] — opens store and log, and checks that they belong together;
 //! * [`offline`] — checks, repairs and defragments a stopped member;
 //! * [`restore`] — creates a directory from a snapshot or from a stopped member; [`export`] — writes a snapshot;
 //! * [`convert`] — replaces etcd's data with ours in the same directory, and ours with etcd's;
+//!   [`survey`] — what etcd's members compare before that;
 //! * [`owner`] — gives the files that root creates to the member's user;
 //! * [`initial_cluster`] — the founders and their ids; [`addresses`] — compares their URLs.
 
@@ -24,9 +25,8 @@ mod overlay;
 pub mod owner;
 pub mod restore;
 mod scratch;
+pub mod survey;
 
-pub use dir::{
-    Boot, DataDir, Error, History, InitialMembers, Promise, PromisedFounders, Record, Staging, Superseded, atomic_file,
-};
+pub use dir::{Boot, DataDir, Error, History, InitialMembers, Promise, PromisedFounders, Record, Staging, Superseded};
 pub use inspect::{Contents, inspect};
 pub use open::OpenError;

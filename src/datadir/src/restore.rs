@@ -39,11 +39,11 @@ use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId, url};
 
 use crate::addresses::system_resolve;
-use crate::convert::Survey;
 use crate::dir::RESTORING;
 use crate::initial_cluster::{self, InitialCluster};
 use crate::owner::{self, Owner};
 use crate::scratch::Scratch;
+use crate::survey::Survey;
 use crate::{DataDir, History, InitialMembers, Record, export, offline};
 
 use self::database::Database;

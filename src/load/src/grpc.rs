@@ -48,9 +48,13 @@ pub enum Rpc {
     Authenticate,
     MemberRemove,
     Snapshot,
+    DeleteRange,
+    LeaseTimeToLive,
+    Lock,
+    Unlock,
 }
 
-const PATHS: [(Rpc, &str); 20] = [
+const PATHS: [(Rpc, &str); 24] = [
     (Rpc::Range, "/etcdserverpb.KV/Range"),
     (Rpc::RangeStream, "/etcdserverpb.KV/RangeStream"),
     (Rpc::Put, "/etcdserverpb.KV/Put"),
@@ -71,6 +75,10 @@ const PATHS: [(Rpc, &str); 20] = [
     (Rpc::Authenticate, "/etcdserverpb.Auth/Authenticate"),
     (Rpc::MemberRemove, "/etcdserverpb.Cluster/MemberRemove"),
     (Rpc::Snapshot, "/etcdserverpb.Maintenance/Snapshot"),
+    (Rpc::DeleteRange, "/etcdserverpb.KV/DeleteRange"),
+    (Rpc::LeaseTimeToLive, "/etcdserverpb.Lease/LeaseTimeToLive"),
+    (Rpc::Lock, "/v3lockpb.Lock/Lock"),
+    (Rpc::Unlock, "/v3lockpb.Lock/Unlock"),
 ];
 
 #[derive(Debug, thiserror::Error)]

@@ -13,7 +13,9 @@
 //! * [`nss`]: host name lookups of statically linked programs.
 //! * `dns`: the system's name servers.
 //!
-//! These modules state the contracts. `linux` and `portable` implement the same functions, and the build selects one of
+//! [`atomic_file`] replaces files, in the same way on every system.
+//!
+//! The other modules state the contracts. `linux` and `portable` implement the same functions, and the build selects one of
 //! them. On Linux the tests run against both.
 //!
 //! Syncs need no fallback: on macOS, `File::sync_all` and `File::sync_data` use `F_FULLFSYNC`. Never call `fsync`
@@ -21,6 +23,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod atomic_file;
 pub mod clock;
 #[cfg(feature = "dns")]
 pub mod dns;

@@ -14,10 +14,10 @@ use tokio::time::sleep;
 use super::cluster::Disk;
 use super::faulty_store::Fault;
 use super::world::{CLOCK_OFFSET_MS, HOUR, World};
-use super::{Bug, PLANTED};
 use crate::catalog::Depth;
 use crate::writer::Options;
 use crate::{Error, Target};
+use quorate_store::planted_bugs::{Bug, plant};
 
 const STEPS: usize = 30;
 const BUMP: u64 = 1_000_000;
@@ -319,7 +319,7 @@ fn the_search_finds_each_planted_bug() {
         (Bug::OwnClockPrunes, &[StepOwnClock], "the retention is kept"),
         (Bug::ClockTrusted, &[StepClusterClock], "the state of that time"),
     ] {
-        PLANTED.set(Some(bug));
+        plant(Some(bug));
         let mut panics = (0..2000).filter_map(|seed| catch_unwind(|| Search::run(seed, needed)).err());
         let is_found = panics.any(|panic| {
             let text = panic

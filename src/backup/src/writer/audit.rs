@@ -2,6 +2,7 @@
 //!
 //! Each audit lists them. It downloads those that this writer has not read yet, or whose size or time has changed.
 
+use quorate_store::planted;
 use std::collections::BTreeMap;
 
 use futures_util::StreamExt;

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use object_store::MultipartUpload;
+use quorate_store::planted;
 use quorate_stream::source::Start;
 use quorate_types::Backoff;
 use quorate_types::proto::quorate::{Changes, Checkpoint};

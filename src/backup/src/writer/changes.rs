@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quorate_client::{Code, StatusExt};
+use quorate_store::planted;
 use quorate_stream::Error as StreamError;
 use quorate_stream::source::Start;
 use quorate_types::Error as ApiError;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorate_store::planted;
 use quorate_stream::Reporter;
 use quorate_types::proto::quorate::Ancestry;
 use tokio::time::{Instant, sleep};

@@ -7,6 +7,7 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use prost::Message;
+use quorate_store::planted;
 use quorate_types::proto::quorate::{Checkpoint, Row};
 
 use crate::catalog::Catalog;

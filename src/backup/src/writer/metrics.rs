@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_runtime::metrics::{Kind, Page};
 
-use crate::headers::format_time;
+use crate::format_time;
 
 #[derive(Debug, Default)]
 pub struct Metrics {

@@ -6,11 +6,12 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use quorate_etcdfile::wal::is_segment;
+use quorate_os::atomic_file;
 
 use super::swap::Swap;
 use super::{SPARE_BYTES, check_space};
-use crate::atomic_file;
 use crate::dir::entries;
+use crate::dir::small_file;
 use crate::offline::sync_dir;
 
 /// Has the suffix of the files' new names.
@@ -23,7 +24,7 @@ pub fn record(root: &Path, suffix: &str) -> Result<()> {
 
 /// `None` if the member in this data directory was not converted.
 pub fn suffix(root: &Path) -> Result<Option<String>> {
-    let content = atomic_file::read(&root.join(FILE))?;
+    let content = small_file::read(&root.join(FILE))?;
     Ok(content.map(|suffix| String::from_utf8_lossy(&suffix).into_owned()))
 }
 

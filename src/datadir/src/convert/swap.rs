@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use quorate_etcdfile::wal::is_segment;
+use quorate_os::atomic_file;
 
 use super::{layout, original};
-use crate::atomic_file;
 use crate::dir::{Paths, entries, is_log_file};
 use crate::offline::{rename, sync_dir};
 use crate::owner::Owner;

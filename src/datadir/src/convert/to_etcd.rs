@@ -19,6 +19,7 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_etcdfile::raft::Owner;
 use quorate_etcdfile::raft_state::{ConfState, RaftState, SEGMENT};
 use quorate_etcdfile::schema::Tables;
+use quorate_os::atomic_file;
 use quorate_raft::offline::{last_vote, replay, replay_committed};
 use quorate_store::{Applier, Store};
 use quorate_types::proto::etcdserverpb::Member;
@@ -30,7 +31,7 @@ use super::{SPARE_BYTES, check_space, original, v2_store};
 use crate::dir::Paths;
 use crate::offline::{Location, keeping_owner, open_on_overlay, sync_dir};
 use crate::overlay::Overlay;
-use crate::{Contents, DataDir, Record, atomic_file, export, inspect, open};
+use crate::{Contents, DataDir, Record, export, inspect, open};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -16,7 +16,8 @@
 //! A start overwrites the older record. If that write is torn, the two halves of the record differ, and the previous
 //! record is intact, because it is in another sector.
 
-use super::{Error, atomic_file};
+use super::Error;
+use quorate_os::atomic_file;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;

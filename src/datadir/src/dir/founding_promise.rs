@@ -4,10 +4,12 @@
 use std::io;
 use std::path::Path;
 
+use quorate_os::atomic_file;
 use quorate_types::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::{Error, atomic_file};
+use super::Error;
+use super::small_file;
 
 const FORMAT: u32 = 1;
 
@@ -42,7 +44,7 @@ struct PromiseFile {
 }
 
 pub(super) fn read(path: &Path) -> Result<Option<Promise>, Error> {
-    let Some(raw) = atomic_file::read(path)? else {
+    let Some(raw) = small_file::read(path)? else {
         return Ok(None);
     };
     let file: PromiseFile = serde_json::from_slice(&raw).map_err(|error| Error::corrupt(path, error))?;

@@ -1,6 +1,8 @@
 //! `identity.json`: the member's ids, and how it came into its cluster.
 
-use super::{Error, atomic_file};
+use super::Error;
+use super::small_file;
+use quorate_os::atomic_file;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, Lineage, MemberId};
 use serde::{Deserialize, Serialize};
@@ -142,7 +144,7 @@ impl From<&Member> for MemberFile {
 }
 
 pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
-    let Some(raw) = atomic_file::read(path)? else {
+    let Some(raw) = small_file::read(path)? else {
         return Ok(None);
     };
     let Versioned { format } = serde_json::from_slice(&raw).map_err(|error| Error::corrupt(path, error))?;

@@ -15,10 +15,11 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use quorate_os::atomic_file;
 use quorate_types::{ClusterId, MemberId};
 use tracing::warn;
 
-use super::{Error, Paths, Promise, Record, atomic_file, entries, founding_promise, identity, is_log_file, lock};
+use super::{Error, Paths, Promise, Record, entries, founding_promise, identity, is_log_file, lock};
 
 /// The directories of the old data and of the new, empty member.
 pub(super) const REMOVED_DIR: &str = "member.removed";

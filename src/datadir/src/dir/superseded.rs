@@ -13,12 +13,13 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use quorate_os::atomic_file;
 use quorate_store::Store;
 use quorate_types::{ClusterId, Lineage};
 use tracing::warn;
 
 use super::removed_member::{remove, rename, sync};
-use super::{Error, Paths, atomic_file, entries, founding_promise, identity, lock};
+use super::{Error, Paths, entries, founding_promise, identity, lock};
 
 pub(super) const STAGED: &str = "staged";
 pub(super) const PREVIOUS: &str = "previous";

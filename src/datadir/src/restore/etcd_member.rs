@@ -34,7 +34,7 @@ use self::files::Files;
 use self::writes::{ReplayError, Writer};
 use super::database::Database;
 use super::v2_store::V2Store;
-use crate::convert::{ListedMember, LogState, Survey};
+use crate::survey::{ListedMember, LogState, Survey};
 
 /// The state of an etcd member that is not in its database.
 pub struct EtcdMember {

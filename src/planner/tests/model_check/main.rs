@@ -91,7 +91,7 @@ fn no_disaster_deletes_the_last_copy_or_founds_a_second_cluster() {
 /// `tests/run --long` sets the variable.
 #[test]
 fn more_faults_at_once() {
-    if std::env::var_os("QUORATE_CASES").is_none() {
+    if std::env::var_os("QUORATE_EXHAUSTIVE").is_none() {
         return quorate_kit::tools::skip("it runs only with tests/run --long");
     }
     for (founders, owner) in [(3, USERS), (1, USERS), (3, owned(3)), (1, owned(1))] {

@@ -81,7 +81,7 @@ fn a_recovery_survives_each_disturbance() {
 /// `tests/run --long` sets the variable.
 #[test]
 fn two_disturbances_at_once() {
-    if std::env::var_os("QUORATE_CASES").is_none() {
+    if std::env::var_os("QUORATE_EXHAUSTIVE").is_none() {
         return quorate_kit::tools::skip("it runs only with tests/run --long");
     }
     for (start, first) in [(restore(), 2), (first_restore(), 0), (recovery_in_partition(), 0)] {

@@ -1,0 +1,63 @@
+//! The state of an etcd member's files, which members compare before a conversion.
+
+use quorate_types::proto::etcdserverpb::Member;
+use serde::{Deserialize, Serialize};
+
+/// What a member has found in etcd's files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    pub cluster: u64,
+    pub member: u64,
+    /// The last term that it knew of.
+    pub term: u64,
+    pub state: LogState,
+    /// A checksum of the users, the leases and the size of the keys, if a restore has written the directory and etcd has
+    /// not served from it since. Snapshots with the same revision may differ in those.
+    pub restored: Option<u32>,
+    /// As of the end of its log, by id.
+    pub members: Vec<ListedMember>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogState {
+    pub last_term: u64,
+    pub last_index: u64,
+    /// The last entry in the database, and the revision there.
+    pub applied: u64,
+    pub revision: i64,
+}
+
+impl LogState {
+    /// Orders logs as a Raft election does.
+    pub fn position(&self) -> (u64, u64) {
+        (self.last_term, self.last_index)
+    }
+
+    /// Whether the databases can't be of one history, in which the revision never falls. Restores of different snapshots
+    /// have equal logs.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        let falls = |from: &Self, to: &Self| from.applied <= to.applied && from.revision > to.revision;
+        falls(self, other) || falls(other, self)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedMember {
+    pub id: u64,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+    pub is_learner: bool,
+}
+
+impl From<&ListedMember> for Member {
+    fn from(member: &ListedMember) -> Self {
+        Self {
+            id: member.id,
+            name: member.name.clone(),
+            peer_ur_ls: member.peer_urls.clone(),
+            client_ur_ls: member.client_urls.clone(),
+            is_learner: member.is_learner,
+        }
+    }
+}
