@@ -9,7 +9,7 @@ use crate::catalogue::{self, Workload};
 use crate::cluster::Via;
 use crate::data_sizes::{FULL, QUICK};
 use crate::options::Options;
-use crate::{stalls, targets};
+use crate::{sites, stalls, targets};
 
 /// This variable names another etcd to compare with, besides the packaged one.
 const PEER: &str = "QUORATE_PEER";
@@ -19,6 +19,7 @@ compare: etcd and Quorate in turn, under the same clients
 
   --everyday          three members with mutual TLS, as the chart runs them: idle, at low rates, with 1 to 100 clients
   --stalls            the same members with a slow disk, a crash and at low rates; ends with a table of aims and floors
+  --sites             five members on three sites 30 ms apart, with mutual TLS and logins; run it with benches/sites
   --etcd PATH         an etcd to compare with; repeatable (default /usr/bin/etcd, and $QUORATE_PEER if set)
   --alone             measure our server only
   --ours PATH         our server (default target/release/quorate)
@@ -39,10 +40,10 @@ compare: etcd and Quorate in turn, under the same clients
   --ops N             measure this many operations instead
   --memory-keys N     keys of the `memory` scenario (default 1000000)
   --watchers N        watchers of the `watchers` scenario (default 10000, 100 per stream)
-  --repeats N         how often the `leader-*` scenarios replace the leader (default 10)
+  --repeats N         how often the `leader-*` scenarios replace the leader, and `sites-requests` sends each request (default 10)
   --join-mib N        MiB of data in `join`, `defrag` and `timeline` (default 1024)
   --join-value N      bytes of each value of it (default 1024)
-  --join-rate N       puts per second during `join`, `defrag`, `slow-*` and `timeline` (default 100)
+  --join-rate N       puts per second during `join`, `defrag`, `slow-*`, `sites-*` and `timeline` (default 100; 25 with --sites)
   --large-mib N       MiB of data in the `large-*` scenarios (default 3277)
   --large-keys N      keys that hold it (default 1000000)
   --large-rate N      updates per second in `large-busy` (default 13000)
@@ -104,6 +105,7 @@ pub fn parse(words: impl Iterator<Item = String>) -> Result<Option<Options>, Bad
             "--rates" => flags.rates = Some(list(&flag, &value()?)?),
             "--everyday" => flags.everyday = true,
             "--stalls" => flags.stalls = true,
+            "--sites" => flags.sites = true,
             "--large-mib" => flags.large_mib = Some(positive(&flag, &value()?)? as u64),
             "--large-keys" => flags.large_keys = Some(positive(&flag, &value()?)? as u64),
             "--large-rate" => flags.large_rate = Some(positive(&flag, &value()?)? as u64),
@@ -169,6 +171,7 @@ struct Flags {
     json: Option<PathBuf>,
     everyday: bool,
     stalls: bool,
+    sites: bool,
     rates: Option<Vec<usize>>,
     large_mib: Option<u64>,
     large_keys: Option<u64>,
@@ -179,6 +182,17 @@ struct Flags {
 
 impl Flags {
     fn with_defaults(mut self) -> Result<Options, BadArgument> {
+        if self.sites {
+            if *self.members.get_or_insert(sites::MEMBERS) != sites::MEMBERS {
+                return Err(BadArgument("--sites needs --members 5".into()));
+            }
+            self.tls = true;
+            self.peer_tls = true;
+            self.users = true;
+            self.round_trip_ms.get_or_insert(30);
+            self.join_rate.get_or_insert(25);
+            self.workloads.get_or_insert_with(|| "sites".to_owned());
+        }
         if self.stalls {
             self.clients.get_or_insert_with(|| vec![100]);
             self.workloads.get_or_insert_with(|| stalls::WORKLOADS.to_owned());
@@ -233,6 +247,9 @@ impl Flags {
             let name = workload.name();
             return Err(BadArgument(format!("the workload {name} needs --apiserver PATH")));
         }
+        if !self.sites && workloads.iter().any(|workload| workload.needs_sites()) {
+            return Err(BadArgument("the workloads sites-* need --sites".into()));
+        }
         let has_plot = |workload: &Workload| *workload == Workload::Timeline || !workload.rates().is_empty();
         if self.plot.is_some() && !workloads.iter().any(has_plot) {
             return Err(BadArgument(
@@ -251,6 +268,7 @@ impl Flags {
             via,
             election: self.election_ms.map(Duration::from_millis),
             round_trip: self.round_trip_ms.map(Duration::from_millis),
+            sites: self.sites,
             workloads,
             clients: self.clients.unwrap_or_else(|| match quick && !self.targets {
                 true => vec![100],
@@ -387,6 +405,8 @@ mod tests {
             ("--election-ms 10", "--election-ms 10: expected 50 to 49999"),
             ("--workloads rolling", "--workloads rolling: needs --members 3 or more"),
             ("--stalls", "the workload slow-apiserver needs --apiserver PATH"),
+            ("--sites --members 3", "--sites needs --members 5"),
+            ("--members 5 --workloads sites", "the workloads sites-* need --sites"),
             ("--alone --etcd a", "--alone excludes --etcd"),
         ] {
             assert_eq!(parse(line).unwrap_err(), BadArgument(text.into()));

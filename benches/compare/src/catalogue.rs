@@ -54,10 +54,14 @@ pub enum Workload {
     SlowFollower,
     SlowApiServer,
     Timeline,
+    SitesLeases,
+    SitesRequests,
+    SitesStarved,
+    SitesLossy,
 }
 
 /// All workloads, with name and description.
-const ALL: [(Workload, &str, &str); 43] = [
+const ALL: [(Workload, &str, &str); 47] = [
     (W::Idle, "idle", "scenario: no client; CPU and memory"),
     (
         W::Floor,
@@ -221,6 +225,26 @@ const ALL: [(Workload, &str, &str); 43] = [
         "timeline",
         "scenario: a client of a follower through slow disks, a defragmentation and the leader's crash; for --plot",
     ),
+    (
+        W::SitesLeases,
+        "sites-leases",
+        "scenario: 10,000 leases of 10 s on one stream, at three members in turn; survivors",
+    ),
+    (
+        W::SitesRequests,
+        "sites-requests",
+        "scenario: the latency of each kind of request at those members",
+    ),
+    (
+        W::SitesStarved,
+        "sites-starved",
+        "scenario: the leader runs 5 % of the time; puts and gets at the others, before and after 15 s",
+    ),
+    (
+        W::SitesLossy,
+        "sites-lossy",
+        "scenario: the same while it loses 5 % of its packets",
+    ),
 ];
 
 impl Workload {
@@ -252,6 +276,14 @@ impl Workload {
             self,
             W::GetFollower | W::LeaderKill | W::LeaderStop | W::LeaderMove | W::Rolling | W::Join | W::LargeBusy
         ) || self.slows_a_disk()
+            || self.needs_sites()
+    }
+
+    pub fn needs_sites(self) -> bool {
+        matches!(
+            self,
+            W::SitesLeases | W::SitesRequests | W::SitesStarved | W::SitesLossy
+        )
     }
 
     pub fn slows_a_disk(self) -> bool {
@@ -300,7 +332,7 @@ pub fn default_set(quick: bool, members: usize) -> Vec<Workload> {
     ALL.iter()
         .map(|(workload, ..)| *workload)
         .filter(|workload| workload.fits(members) && (quick || !workload.is_scenario()))
-        .filter(|workload| !workload.needs_apiserver())
+        .filter(|workload| !workload.needs_apiserver() && !workload.needs_sites())
         .collect()
 }
 
@@ -321,6 +353,7 @@ pub fn select(names: &str, members: usize) -> Result<Vec<Workload>, SelectError>
         let matching: Vec<_> = ALL
             .iter()
             .filter(|(workload, full, _)| match name {
+                "all" | "cluster" if workload.needs_sites() => false,
                 "all" => true,
                 "default" => !workload.is_scenario(),
                 "cluster" => {
@@ -350,7 +383,7 @@ pub fn listing() -> String {
         .iter()
         .map(|(_, name, about)| format!("{name:16} {about}\n"))
         .collect();
-    out.push_str("\ngroups: paced, large, put, get, list, cas, watch, lease, v2, leader, slow, cluster (workloads that need --members 3 or more),\n        default (all but the scenarios), all\n");
+    out.push_str("\ngroups: paced, large, put, get, list, cas, watch, lease, v2, leader, slow, cluster (workloads that need --members 3 or more),\n        sites (need --sites), default (all but the scenarios), all (but sites)\n");
     out
 }
 
@@ -365,7 +398,7 @@ mod tests {
             select("memory,get-ser,get", 1).unwrap(),
             [W::Memory, W::GetSerializable, W::GetLinearizable]
         );
-        assert_eq!(select("all", 3).unwrap().len(), ALL.len());
+        assert_eq!(select("all,sites", 5).unwrap().len(), ALL.len());
         assert_eq!(select("default", 1).unwrap(), default_set(false, 1));
         assert!(select("pu", 1).is_err());
     }

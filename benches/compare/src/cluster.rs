@@ -15,6 +15,7 @@ use quorate_types::proto::etcdserverpb::*;
 
 use crate::node::{ClusterSettings, InitialCluster, Node, NodeLayout, Stop};
 use crate::program::Program;
+use crate::sites;
 use crate::tls::TlsMaterial;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,7 +26,7 @@ const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Name, role and password of the user with `--users`.
-const USER: &str = "root";
+pub const USER: &str = "root";
 
 /// The members that the clients are connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,9 +82,15 @@ impl Cluster {
         members: usize,
         settings: &ClusterSettings,
     ) -> anyhow::Result<Self> {
-        let layouts = (0..members)
+        let mut layouts = (0..members)
             .map(|member| NodeLayout::prepare(parent, format!("m{member}"), settings))
             .collect::<anyhow::Result<Vec<_>>>()?;
+        if settings.sites {
+            for (member, layout) in layouts.iter_mut().enumerate() {
+                layout.group = Some(sites::group(member));
+            }
+            sites::connect(&Vec::from_iter(layouts.iter().map(NodeLayout::peer_ports)))?;
+        }
         let words: Vec<_> = layouts
             .iter()
             .map(|layout| layout.initial_cluster_entry(settings))

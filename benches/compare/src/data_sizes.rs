@@ -18,13 +18,13 @@ pub struct DataSizes {
     pub revoke_leases: u64,
     pub memory_keys: u64,
     pub watchers: u64,
-    /// How often the leader is killed, stopped or moved.
+    /// How often the leader is killed, stopped or moved, and how often `sites-requests` sends each request.
     pub repeats: usize,
     /// Size of the data in `join`, `defrag` and `timeline`, in bytes of keys and values.
     pub join_bytes: u64,
     /// Size of each value of it.
     pub join_value_bytes: u64,
-    /// Puts per second during `join`, `defrag`, `slow-*` and `timeline`.
+    /// Puts per second during `join`, `defrag`, `slow-*`, `sites-*` and `timeline`.
     pub join_rate: u64,
     /// Size of the data in the `large-*` scenarios, in bytes of keys and values.
     pub large_bytes: u64,
@@ -35,6 +35,11 @@ pub struct DataSizes {
     pub apiserver_objects: u64,
     /// Wrong passwords per second in `login-flood`.
     pub login_rate: u32,
+    /// Leases that the client of `sites-leases` keeps alive.
+    pub held_leases: i64,
+    pub held_ttl: Duration,
+    /// Time from the start of the fault to the window, in `sites-starved` and `sites-lossy`.
+    pub reaction: Duration,
     /// Length of the warm-up before each window.
     pub warm_up: Duration,
 }
@@ -57,6 +62,9 @@ pub const FULL: DataSizes = DataSizes {
     large_rate: 13_000,
     apiserver_objects: 5_000,
     login_rate: 1_000,
+    held_leases: 10_000,
+    held_ttl: Duration::from_secs(10),
+    reaction: Duration::from_secs(15),
     warm_up: Duration::from_secs(1),
 };
 
@@ -78,5 +86,8 @@ pub const QUICK: DataSizes = DataSizes {
     large_rate: 50,
     apiserver_objects: 100,
     login_rate: 20,
+    held_leases: 20,
+    held_ttl: Duration::from_secs(2),
+    reaction: Duration::from_secs(1),
     warm_up: Duration::from_millis(100),
 };

@@ -4,6 +4,7 @@ use crate::bench::Bench;
 use crate::catalogue::Workload as W;
 use crate::cluster::Via;
 use crate::scenario;
+use crate::scenario::sites::weak_leader::{self, Fault};
 use crate::workload::{cas, kube, kv, lease, list, v2, watch};
 
 /// Runs the workload with each number of clients.
@@ -21,6 +22,10 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         W::SlowFollower => scenario::slow_member::run(bench, Via::Follower).await,
         W::SlowApiServer => scenario::apiserver::run_on_slow_member(bench).await,
         W::Timeline => scenario::timeline::run(bench).await,
+        W::SitesLeases => scenario::sites::leases::run(bench).await,
+        W::SitesRequests => scenario::sites::requests::run(bench).await,
+        W::SitesStarved => weak_leader::run(bench, Fault::Starved).await,
+        W::SitesLossy => weak_leader::run(bench, Fault::Lossy).await,
         W::Put256 => kv::put(bench, 256).await,
         W::Put1k => kv::put(bench, 1024).await,
         W::GetLinearizable => kv::get(bench, bench.options.via, false).await,

@@ -66,6 +66,11 @@ impl Environment {
                 round_trip.as_millis()
             )),
         ));
+        if options.sites {
+            lines.push(
+                "three sites (2 + 2 + 1): only links between sites have that round trip; clients log in".to_owned(),
+            );
+        }
         if quorate_os::fs::is_tmpfs(&options.dir) {
             lines.push(format!(
                 "WARNING: {} is a tmpfs, where a sync costs nothing",

@@ -7,8 +7,8 @@
 //! 3. [`workload`] has the measurements with closed-loop clients, and [`scenario`] all others.
 //! 4. [`mod@bench`] has their shared steps; [`meter`] measures a window; [`response_scan`] checks large responses.
 //! 5. [`options`], [`catalogue`] and [`data_sizes`] describe a run; [`timeline`] holds latencies over time.
-//! 6. [`cluster`] and [`node`] run the servers, with [`program`], [`process`], [`ports`], [`tls`], [`delay_proxy`] and
-//!    [`slow_disk`].
+//! 6. [`cluster`] and [`node`] run the servers, with [`program`], [`process`], [`ports`], [`tls`], [`delay_proxy`],
+//!    [`sites`] and [`slow_disk`].
 //!
 //! The clients are those of [`quorate_load`].
 
@@ -32,6 +32,7 @@ pub mod program;
 pub mod report;
 pub mod response_scan;
 pub mod scenario;
+pub mod sites;
 pub mod slow_disk;
 pub mod stalls;
 pub mod suite;

@@ -16,6 +16,7 @@ use crate::delay_proxy::DelayProxy;
 use crate::ports;
 use crate::process::{Process, Signal};
 use crate::program::Program;
+use crate::sites::PeerPorts;
 use crate::slow_disk::{SlowDisk, Wrapper};
 use crate::tls::TlsMaterial;
 
@@ -37,6 +38,8 @@ pub struct ClusterSettings {
     pub election: Option<Duration>,
     /// The round trip between two members. `None`: that of the loopback interface.
     pub round_trip: Option<Duration>,
+    /// The members are on [three sites](crate::sites), and the round trip is that between sites.
+    pub sites: bool,
     /// Users have to log in.
     pub users: bool,
     /// What the members run under, so that their disks can be made slow.
@@ -51,6 +54,8 @@ pub struct NodeLayout {
     peer_addr: SocketAddr,
     /// The delaying proxy that other members connect to, if a round trip is set.
     proxy: Option<DelayProxy>,
+    /// The group of the member's process, if it is not ours.
+    pub group: Option<usize>,
 }
 
 impl NodeLayout {
@@ -70,7 +75,19 @@ impl NodeLayout {
             client_addr: ports::free()?,
             peer_addr,
             proxy: proxy.transpose()?,
+            group: None,
         })
+    }
+
+    pub fn peer_ports(&self) -> PeerPorts {
+        PeerPorts {
+            proxy: self.dialled().port(),
+            own: self.peer_addr.port(),
+        }
+    }
+
+    fn dialled(&self) -> SocketAddr {
+        self.proxy.as_ref().map_or(self.peer_addr, |proxy| proxy.listen_addr)
     }
 
     /// The member's entry in `--initial-cluster`.
@@ -80,8 +97,7 @@ impl NodeLayout {
 
     /// The peer URL that other members connect to.
     pub fn peer_url(&self, settings: &ClusterSettings) -> String {
-        let dialled = self.proxy.as_ref().map_or(self.peer_addr, |proxy| proxy.listen_addr);
-        format!("{}://{dialled}", scheme(settings.peers.as_ref()))
+        format!("{}://{}", scheme(settings.peers.as_ref()), self.dialled())
     }
 }
 
@@ -179,6 +195,14 @@ impl Node {
             Stop::Terminate => Signal::TERM,
             Stop::Kill => Signal::KILL,
         })
+    }
+
+    pub fn pause(&self) -> anyhow::Result<()> {
+        self.process.signal(Signal::STOP)
+    }
+
+    pub fn resume(&self) -> anyhow::Result<()> {
+        self.process.signal(Signal::CONT)
     }
 
     pub async fn wait_for_exit(&mut self) -> anyhow::Result<()> {
@@ -316,6 +340,11 @@ fn command(
     let peer = layout.peer_url(settings);
     let scheme = scheme(settings.clients.as_ref());
     let mut words: Vec<OsString> = Vec::new();
+    if let Some(group) = layout.group {
+        // A change of the group would clear the signal that ends the member when we are killed.
+        let group = format!("--regid={group}");
+        words.extend(["setpriv", &group, "--keep-groups", "--pdeathsig=keep", "--"].map(OsString::from));
+    }
     if let Some(wrapper) = &settings.wrapper {
         words.extend(wrapper.words(layout.dir.path()));
     }

@@ -19,6 +19,8 @@ pub struct Options {
     pub via: Via,
     pub election: Option<Duration>,
     pub round_trip: Option<Duration>,
+    /// The members are on [three sites](crate::sites), and the round trip is that between sites.
+    pub sites: bool,
     pub workloads: Vec<Workload>,
     pub clients: Vec<usize>,
     /// The rates of the paced workloads, instead of their own.

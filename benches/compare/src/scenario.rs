@@ -18,6 +18,7 @@ pub mod leader_stop;
 pub mod login_flood;
 pub mod memory;
 pub mod rolling;
+pub mod sites;
 pub mod slow_member;
 pub mod timeline;
 pub mod watchers;

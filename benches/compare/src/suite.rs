@@ -83,6 +83,7 @@ async fn run(options: &Options) -> anyhow::Result<usize> {
         peers: material.filter(|_| options.peer_tls),
         election: options.election,
         round_trip: options.round_trip,
+        sites: options.sites,
         users: options.users,
         wrapper: None,
     };

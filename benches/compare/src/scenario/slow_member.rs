@@ -67,6 +67,14 @@ pub(super) async fn healthy_then_slow(
     ensure!(delayed > 0, "the slow member called neither fsync nor fdatasync");
     let after = bench.cluster.leadership().await?;
 
+    let mut metrics = compare(names, healthy, slow);
+    metrics.push(("delayed syncs", delayed as f64));
+    metrics.push((ELECTIONS, (after.term - before.term) as f64));
+    Ok(metrics)
+}
+
+/// The figures of both windows, for two kinds of request.
+pub(super) fn compare(names: [Figures; 2], healthy: [Samples; 2], slow: [Samples; 2]) -> Metrics {
     let mut metrics = Vec::new();
     for ((names, healthy), slow) in names.into_iter().zip(healthy).zip(slow) {
         let [healthy_p50, healthy_p99] = healthy.quantiles([0.5, 0.99]).map(millis);
@@ -79,7 +87,5 @@ pub(super) async fn healthy_then_slow(
             (names.p99_ratio, slow_p99 / healthy_p99),
         ]);
     }
-    metrics.push(("delayed syncs", delayed as f64));
-    metrics.push((ELECTIONS, (after.term - before.term) as f64));
-    Ok(metrics)
+    metrics
 }
