@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use quorate_bench::{args, suite};
@@ -128,6 +129,30 @@ fn compare_plots_latency_through_faults() {
     compare(&quorate(), None, &["timeline"], &flags);
     let svg = std::fs::read_to_string(plot).unwrap();
     assert!(svg.contains("Leader crashes") && svg.ends_with("</svg>\n"), "{svg}");
+}
+
+/// `--sites` needs a network namespace of its own, so the test runs itself again in one.
+#[test]
+fn compare_runs_on_three_sites() {
+    const INSIDE: &str = "QUORATE_TEST_OWN_NETWORK";
+    if std::env::var_os(INSIDE).is_some() {
+        let workloads = ["sites-leases", "sites-requests", "sites-starved", "sites-lossy"];
+        let flags = "--sites --election-ms 8000 --ops 5 --join-rate 5 --ours-arg=--bcrypt-cost=4";
+        return compare(&quorate(), None, &workloads, flags);
+    }
+    quorate_kit::requires!(Mounts, program("/usr/sbin/nft"), program("setpriv"));
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let script = r#"PATH=$PATH:/usr/sbin && ip link set lo up && exec "$0" --exact compare_runs_on_three_sites"#;
+    let output = Command::new("unshare")
+        .args(["--net", "sh", "-c", script])
+        .arg(std::env::current_exe().unwrap())
+        .env(INSIDE, "1")
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"),
+        "{output:?}"
+    );
 }
 
 #[test]

@@ -203,8 +203,8 @@ fn the_runbook_has_each_alert_and_each_reason() {
     let Some(rules) = all_alerts() else { return };
     let read = |page: &str| std::fs::read_to_string(Path::new(ROOT).join("docs").join(page)).unwrap();
     let runbook = read("runbook.md");
-    let normal = read("controller.md");
-    let listed = read("monitoring.md");
+    let normal = read("kubernetes/controller.md");
+    let listed = read("operate/monitoring.md");
     for rule in &rules {
         let alert = rule.text("/alert");
         let link = format!("docs/runbook.md#{}", alert.to_lowercase());

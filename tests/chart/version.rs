@@ -38,7 +38,7 @@ fn one_command_sets_all_copies_and_a_stale_one_is_reported() {
     }
     assert!(version(root, &["--set", "98.7.6-rc.1"]).status.success());
     assert!(version(root, &["--check"]).status.success());
-    assert!(read(root, "docs/installation.md").contains("-quorate.98.7.6_rc.1-linux"));
+    assert!(read(root, "docs/start/installation.md").contains("-quorate.98.7.6_rc.1-linux"));
 
     let stale = [
         "Dockerfile",
@@ -56,7 +56,7 @@ fn one_command_sets_all_copies_and_a_stale_one_is_reported() {
     assert!(stale.iter().all(|file| report.contains(file)), "{report}");
 
     assert!(version(root, &["--set", VERSION]).status.success());
-    for file in ["Cargo.toml", "Cargo.lock", "docs/installation.md"] {
+    for file in ["Cargo.toml", "Cargo.lock", "docs/start/installation.md"] {
         assert!(read(root, file) == read(ROOT.as_ref(), file), "{file} has changed");
     }
 }

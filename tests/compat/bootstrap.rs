@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_cluster::bootstrap::peers::Membership;
+use quorate_cluster::bootstrap::peers::http::HttpPeers;
+use quorate_cluster::bootstrap::{self, Error, Prepared, Sources, Start, join_existing};
+use quorate_cluster::peer::dial::Dialer;
+use quorate_datadir::addresses::system_resolve;
+use quorate_datadir::{InitialMembers, initial_cluster};
 use quorate_kit::wait::until;
 use quorate_kit::{Binary, Config, Node, http, ports, requires};
-use quorate_server::internals::{
-    self as server, Dialer, Error, HttpPeers, InitialMembers, Membership, Prepared, Sources, Start, initial_cluster,
-    join_existing, system_resolve,
-};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -74,16 +76,16 @@ fn members(config: &Config) -> Option<PeerMembers> {
 }
 
 /// Quorate's configuration from the flags of an etcd member.
-fn settings(config: &Config, data_dir: &Path) -> server::Config {
+fn settings(config: &Config, data_dir: &Path) -> quorate_config::Config {
     let mut args = vec!["quorate".to_owned()];
     args.extend(config.arguments());
     args.push(format!("--data-dir={}", data_dir.display()));
-    let loaded = server::load(args.into_iter().map(Into::into), std::iter::empty());
+    let loaded = quorate_config::load(args.into_iter().map(Into::into), std::iter::empty());
     loaded.unwrap_or_else(|exit| panic!("{exit:?}")).config
 }
 
 fn dialer() -> Dialer {
-    let config = server::load(["quorate".into()].into_iter(), std::iter::empty())
+    let config = quorate_config::load(["quorate".into()].into_iter(), std::iter::empty())
         .unwrap()
         .config;
     Dialer::new(&config).unwrap()
@@ -108,7 +110,7 @@ async fn prepare(config: &Config) -> (Result<Prepared, Error>, TempDir) {
             publish_startup_status: &|_| {},
             resolve_timeout: Duration::ZERO,
         };
-        server::prepare(&settings, &sources)
+        bootstrap::prepare(&settings, &sources)
     };
     let prepared = tokio::task::spawn_blocking(prepare).await.unwrap();
     if prepared.is_err() {

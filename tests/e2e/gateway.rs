@@ -73,18 +73,22 @@ fn a_stream_ends_with_what_was_wrong() {
 }
 
 /// A frame as clients send it, with a mask that changes nothing.
-fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
+pub fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mut frame = vec![first, 0x80 | payload.len() as u8, 0, 0, 0, 0];
     frame.extend_from_slice(payload);
     frame
 }
 
-/// Opens a WebSocket, with a token for a sub-protocol as browsers send it.
 fn open(address: SocketAddr, path: &str) -> Exchange {
+    open_as(address, path, "a.1")
+}
+
+/// Opens a WebSocket, with a token for a sub-protocol as browsers send it.
+pub fn open_as(address: SocketAddr, path: &str, token: &str) -> Exchange {
     let head = format!(
         "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\
-         Sec-WebSocket-Protocol: Bearer, a.1\r\n\r\n"
+         Sec-WebSocket-Protocol: Bearer, {token}\r\n\r\n"
     );
     let mut socket = Exchange::begin(address, head.as_bytes());
     let (status, head) = socket.head();
@@ -99,7 +103,7 @@ fn open(address: SocketAddr, path: &str) -> Exchange {
 }
 
 /// The kind and the payload of the next frame.
-fn received(socket: &mut Exchange) -> (u8, Vec<u8>) {
+pub fn received(socket: &mut Exchange) -> (u8, Vec<u8>) {
     let head = socket.read(2);
     let len = match head[1] {
         126 => socket.read(2).iter().fold(0, |len, byte| len << 8 | usize::from(*byte)),

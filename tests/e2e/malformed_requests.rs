@@ -280,21 +280,25 @@ async fn unknown_alarms_and_actions_change_nothing() {
 }
 
 /// The largest accepted request is as large as etcd's. Measured with etcd 3.4 and 3.7.1 and a key of one byte: the
-/// largest value has 1,572,840 bytes if the member's ids are encoded in nine bytes, as with the default single node,
-/// and one byte less if they take ten. This node always assumes ten.
+/// largest value has 1,572,840 bytes if the member's request ids are encoded in nine bytes, as with the default single
+/// node, and one byte less if they take ten. These ids begin with the low 16 bits of the member id, which depends on
+/// the test's ports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_request_is_etcds() {
     const LIMIT: usize = 1_572_864;
-    const LARGEST: usize = 1_572_839;
     let own = start();
     let rpc = own.node.rpc();
-    let mut revision = crate::support::put_at(&rpc, "a", "1").await;
+    let first = crate::support::put(&rpc, "a", "1").await.unwrap().header.unwrap();
+    let largest = match first.member_id as u16 {
+        0x8000.. => 1_572_839,
+        0x100.. => 1_572_840,
+        2.. => 1_572_841,
+        _ => 1_572_842,
+    };
+    let mut revision = first.revision;
     for bytes in LIMIT - 40..=LIMIT + 1 {
-        if bytes == LARGEST + 1 {
-            continue; // etcd accepts or refuses this size, depending on its ids
-        }
         let response = crate::support::put(&rpc, "a", vec![b'x'; bytes]).await;
-        if bytes <= LARGEST {
+        if bytes <= largest {
             revision += 1;
             assert_eq!(response.unwrap().header.unwrap().revision, revision, "{bytes}");
         } else {
@@ -308,7 +312,7 @@ async fn the_largest_request_is_etcds() {
     }
     let got = crate::support::get(&rpc, "a").await.unwrap();
     assert_eq!(got.header.unwrap().revision, revision, "refusals changed nothing");
-    assert_eq!(got.kvs[0].value.len(), LARGEST);
+    assert_eq!(got.kvs[0].value.len(), largest);
 }
 
 /// Sends random bytes, truncated and changed messages, and frames with wrong headers to every path. None may cause a

@@ -199,7 +199,7 @@ const UNCHANGED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "their components don't exist here, see src/server/src/metrics/placeholders.rs",
+        "their components don't exist here, see src/telemetry/src/metrics/placeholders.rs",
         &[
             "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
             "etcd_debugging_disk_backend_commit_spill_duration_seconds",

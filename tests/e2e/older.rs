@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use crate::support::{TestDir, binary};
 
-/// The directories of the commits 916c70b, f10fc6e and df64edd.
-const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+/// The directories of the commits 916c70b, f10fc6e, df64edd and 9d5a269.
+const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 /// Fields of responses that depend on the process, its addresses or the time, and so are not compared.
 const CHANGING: [&str; 4] = ["raft_term", "Endpoint", "clientURLs", "ttl"];

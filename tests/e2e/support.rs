@@ -47,6 +47,17 @@ pub fn binary() -> Binary {
     Binary::under_test(env!("CARGO_BIN_EXE_quorate"))
 }
 
+/// Lets a member play one of an earlier release, or one of this release again.
+pub fn play_feature_level(config: &mut Config, level: Option<u32>) {
+    const VARIABLE: &str = "QUORATE_TEST_FEATURE_LEVEL";
+    config.env.retain(|(name, _)| name != VARIABLE);
+    config.binary = binary();
+    if let Some(level) = level {
+        config.env.push((VARIABLE.to_owned(), level.to_string()));
+        config.binary = Binary::with_test_hooks(env!("CARGO_BIN_EXE_quorate"));
+    }
+}
+
 /// The config of a single member in a new temporary directory.
 pub fn config() -> (Config, TestDir) {
     let dir = TestDir::new();

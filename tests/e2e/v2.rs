@@ -10,11 +10,9 @@ use quorate_kit::wait::until;
 use quorate_kit::{Binary, Cluster, Config, Load, Node};
 
 use crate::concurrency;
-use crate::support::binary;
+use crate::support::{binary, play_feature_level};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Lets a member play one of the first release.
-const LEVEL: &str = "QUORATE_TEST_FEATURE_LEVEL";
 /// The path of a binary of the first release. `tests/run --long` builds one.
 const FIRST_RELEASE: &str = "QUORATE_FIRST_RELEASE";
 
@@ -29,19 +27,16 @@ fn members(size: usize) -> quorate_kit::cluster::Options {
 
 /// Gives a member the binary of the first release, or the present one that plays it, or the present one.
 fn set_release(node: &mut Node, is_old: bool) {
-    let first = std::env::var(FIRST_RELEASE).ok();
-    let plays = is_old && first.is_none();
-    node.config.env = plays.then(|| (LEVEL.to_owned(), "1".to_owned())).into_iter().collect();
-    node.config.binary = match first {
-        Some(first) if is_old => Binary::at(first),
-        _ => binary(),
-    };
+    match std::env::var(FIRST_RELEASE) {
+        Ok(first) if is_old => node.config.binary = Binary::at(first),
+        _ => play_feature_level(&mut node.config, is_old.then_some(1)),
+    }
 }
 
 fn replace(cluster: &mut Cluster, member: usize, is_old: bool) {
     cluster[member].terminate();
     if is_old {
-        // The step of docs/upgrading.md for a downgrade to the first release.
+        // The step of docs/operate/upgrading.md for a downgrade to the first release.
         std::fs::remove_dir(cluster[member].config.data_dir().join("member/snap/db")).unwrap();
     }
     set_release(&mut cluster[member], is_old);
@@ -63,7 +58,7 @@ fn the_v2_api_begins_when_the_last_member_is_new() {
         cluster[member].relaunch();
     }
     (0..3).for_each(|member| cluster[member].wait_ready());
-    // As docs/upgrading.md requires, the leader is the last to leave the real first release.
+    // As docs/operate/upgrading.md requires, the leader is the last to leave the real first release.
     let is_real = std::env::var_os(FIRST_RELEASE).is_some();
     let last = if is_real { cluster.wait_leader() } else { 2 };
     let [first, second] = [(last + 1) % 3, (last + 2) % 3];

@@ -78,7 +78,7 @@ pub const ALL: &[Exception] = &[
 
 #[test]
 fn the_manual_explains_each_exception() {
-    let manual = include_str!("../../../docs/monitoring.md");
+    let manual = include_str!("../../../docs/reference/metrics.md");
     let (_, rest) = manual.split_once("\n## Differences from etcd's metrics\n").unwrap();
     let section = rest.split("\n## ").next().unwrap();
     let first_cells = section.lines().filter_map(|row| row.split('|').nth(1));
@@ -92,5 +92,8 @@ fn the_manual_explains_each_exception() {
     };
     let families = ALL.iter().map(|exception| exception.family);
     let missing: Vec<_> = families.filter(|family| !is_named(family)).collect();
-    assert!(missing.is_empty(), "docs/monitoring.md does not explain {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "docs/reference/metrics.md does not explain {missing:?}"
+    );
 }

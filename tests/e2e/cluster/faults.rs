@@ -228,31 +228,25 @@ fn hostile_network() {
     record.check();
 }
 
-/// If only the link between the leader and one follower fails, the leader and the term stay. In 2020 such a fault kept
-/// an etcd cluster at Cloudflare in an election loop.
+/// If only the link between the leader and one follower fails, the third member takes over and stays, so that all three
+/// serve. In 2020 such a fault kept an etcd cluster at Cloudflare in an election loop.
 #[test]
-fn partial_partition_keeps_one_leader() {
+fn partial_partition_moves_leadership_once() {
     requires!(Procfs);
     let _permit = concurrency::shared();
     let mut cluster = members(3).with_links().with_peer_tls().start();
     let leader = cluster.wait_leader();
     let term = cluster.status(leader).unwrap().raft_term;
     let cut_off = others(&cluster, leader)[0];
+    let third = others(&cluster, leader)[1];
     cluster.links().cut_between(leader, cut_off);
-    let load = Load::through(&cluster, &[leader, others(&cluster, leader)[1]])
-        .clients(4)
-        .start();
+    assert_eq!(cluster.wait_leader_without(&[leader]), third);
+    let load = Load::through(&cluster, &[cut_off]).clients(4).start();
     std::thread::sleep(millis(4000)); // eight election timeouts
     load.wait_acknowledged(100);
-    let status = cluster.status(leader).unwrap();
-    assert_eq!((status.leader, status.raft_term), (cluster.member_id(leader), term));
     cluster.links().heal_all();
-    assert_eq!(cluster.wait_leader(), leader);
-    assert_eq!(
-        cluster.status(cut_off).unwrap().raft_term,
-        term,
-        "the follower that was cut off started no new term"
-    );
+    assert_eq!(cluster.wait_leader(), third);
+    assert_eq!(cluster.status(cut_off).unwrap().raft_term, term + 1);
     load.finish().check();
     cluster.wait_equal();
 }
@@ -318,7 +312,7 @@ fn unreachable_leader_transfers_leadership() {
     let next = cluster.wait_leader_without(&[leader]);
     load.wait_acknowledged(300);
     println!("another led and served {:?} after the port was shut", shut.elapsed());
-    let why = "most voters can't connect to this leader; transferring leadership";
+    let why = "another voter reaches more members than this leader; transferring leadership";
     assert!(cluster[leader].log().contains(why));
     cluster.links().heal_all();
     cluster.wait_equal();

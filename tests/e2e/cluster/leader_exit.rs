@@ -8,7 +8,7 @@ use quorate_kit::{Load, requires};
 use super::{members, millis, others};
 use crate::concurrency;
 
-const EARLY: &str = "the leader seems to have exited";
+pub(super) const EARLY: &str = "the leader seems to have exited";
 
 #[test]
 fn a_killed_leader_is_replaced_before_the_election_timeout() {

@@ -24,35 +24,35 @@ const END_OF_BLOCK: &str = "-- end of block --";
 #[test]
 fn recipes() {
     requires!(program("curl"));
-    check_on_new_node("recipes.md");
+    check_on_new_node("start/recipes.md");
 }
 
 #[test]
 fn v2_api() {
     requires!(program("curl"));
-    check_on_new_node("v2.md");
+    check_on_new_node("reference/v2.md");
 }
 
 #[test]
 fn json_gateway() {
     requires!(program("curl"));
-    check_on_new_node("gateway.md");
+    check_on_new_node("reference/gateway.md");
 }
 
 #[test]
 fn usage() {
-    check_on_new_node("usage.md");
+    check_on_new_node("operate/top-keys-and-clients.md");
 }
 
 #[test]
 fn limits() {
-    check_on_new_node("limits.md");
+    check_on_new_node("operate/tenant-limits.md");
 }
 
 #[test]
 fn monitoring() {
     requires!(program("curl"));
-    check_on_new_node("monitoring.md");
+    check_on_new_node("operate/monitoring.md");
 }
 
 #[test]
@@ -64,13 +64,13 @@ fn etcds_grpc_proxy_and_gateway_work_in_front_of_a_node() {
     let server = support::start();
     let [grpc_proxy, gateway] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
     // Two steps, because a free port may equal one of the page.
-    let page = read("proxies.md")
+    let page = read("operate/proxies.md")
         .replace("127.0.0.1:23791", "GATEWAY")
         .replace("127.0.0.1:23790", &grpc_proxy)
         .replace("GATEWAY", &gateway);
     let _proxies = check(&page, &server.node.address().to_string(), &programs);
     for proxy in [grpc_proxy, gateway] {
-        check(&read("recipes.md"), &proxy, &programs);
+        check(&read("start/recipes.md"), &proxy, &programs);
     }
 }
 

@@ -12,7 +12,7 @@ use super::REPOSITORY;
 fn all_relative_links_resolve() {
     let root = Path::new(REPOSITORY);
     let pages = markdown_files(root);
-    assert!(pages.contains(&root.join("docs/operations.md")));
+    assert!(pages.contains(&root.join("docs/operate/maintenance.md")));
     let mut broken = Vec::new();
     for page in pages {
         broken.extend(

@@ -119,11 +119,9 @@ fn a_prefix_stays_within_its_quota_at_every_member_and_after_a_restart() {
 /// Level 9 is a member that has to check its flag by itself.
 #[test]
 fn a_transaction_counts_with_the_net_effect_of_its_branch() {
-    for level in ["9", "10"] {
+    for level in [9, 10] {
         let test = start_with(|mut config| {
-            config
-                .env
-                .push(("QUORATE_TEST_FEATURE_LEVEL".to_owned(), level.to_owned()));
+            support::play_feature_level(&mut config, Some(level));
             config.flag("--enable-v2").flag("--prefix-quotas=/a/=1000,/b/=0")
         });
         let gateway = Gateway::of(&test.node);

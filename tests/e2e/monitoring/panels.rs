@@ -276,7 +276,7 @@ fn memory_and_cpu(facts: &Facts, members: &[String]) -> Vec<Expected> {
     let resident = |member: usize| facts.resident[member].clone();
     let share = |range: RangeInclusive<f64>, of: f64| range.start() / of..=range.end() / of;
     let parts = |part| Vec::from_iter(members.iter().map(|member| format!("{member} {part}")));
-    // The costs of keys and the quotas are those of docs/operations.md.
+    // The costs of keys and the quotas are those of docs/operate/maintenance.md.
     let v2_keys = f64::from(load::V2_KEYS) * 384.0;
     let v3_keys = f64::from(load::KEYS) * 45.0;
     vec![

@@ -3,6 +3,7 @@
 use quorate_kit::requires;
 
 use super::*;
+use crate::support::play_feature_level;
 
 /// A member other than the leader.
 fn follower(cluster: &mut Cluster) -> usize {
@@ -140,13 +141,10 @@ fn the_first_user_waits_for_the_link_between_two_followers() {
     add_user(&rpc, "first", "").unwrap();
 }
 
-/// Lets a member play one of an earlier version.
-const LEVEL: &str = "QUORATE_TEST_FEATURE_LEVEL";
-
 #[test]
 fn users_begin_when_the_last_member_knows_them() {
     let mut cluster = members(3).prepare();
-    cluster[2].config.env = vec![(LEVEL.to_owned(), "4".to_owned())];
+    play_feature_level(&mut cluster[2].config, Some(4));
     for member in 0..3 {
         cluster[member].relaunch();
     }
@@ -157,7 +155,7 @@ fn users_begin_when_the_last_member_knows_them() {
     assert_eq!(refusal(add_user(&rpc, "root", "secret")), "etcdserver: not capable");
     put(&rpc, "a").unwrap();
     cluster[2].terminate();
-    cluster[2].config.env.clear();
+    play_feature_level(&mut cluster[2].config, None);
     cluster[2].restart();
     quorate_kit::wait::until("all members know users", std::time::Duration::from_secs(20), || {
         add_user(&rpc, "first", "").ok()

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_kit::background::wait_for;
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Config, Node};
+use quorate_types::proto::etcdserverpb::{AuthUserChangePasswordRequest, AuthUserChangePasswordResponse};
 
-use super::QUICK;
+use super::{QUICK, token};
 use crate::quoratectl::{call_with_input, ok, program};
 use crate::support::{TestDir, binary, config};
 
@@ -71,6 +73,27 @@ fn a_password_that_the_last_release_has_set_keeps_working() {
         node.terminate();
         node.config.binary = binary();
         node.restart();
+        assert_pod_logs_in(&node, &dir);
+    }
+}
+
+/// Releases up to 0.3.0 took all of the file but its last line break, and that password outlasts every upgrade.
+#[test]
+fn a_password_that_was_set_verbatim_keeps_working() {
+    for password in ["\u{feff}pw ", "pw\n# since May"] {
+        let (config, dir) = with_file(format!("{password}\r\n").as_bytes());
+        let mut node = Node::start(config);
+        let root = node.rpc().with_token(&token(&node.rpc(), "root", "pw").unwrap());
+        let change = AuthUserChangePasswordRequest {
+            name: "root".to_owned(),
+            password: password.to_owned(),
+            ..Default::default()
+        };
+        let path = "/etcdserverpb.Auth/UserChangePassword";
+        let _: AuthUserChangePasswordResponse = wait_for(async move { root.unary(path, &change).await }).unwrap();
+        node.terminate();
+        node.restart();
+        token(&node.rpc(), "root", password).unwrap();
         assert_pod_logs_in(&node, &dir);
     }
 }

@@ -28,6 +28,11 @@ impl Binary {
         Self::at(std::env::var_os(UNDER_TEST).map_or_else(|| program(built), PathBuf::from))
     }
 
+    /// The program that Cargo has built for the tests, also while a release is under test. Only it obeys test variables.
+    pub fn with_test_hooks(built: &str) -> Self {
+        Self::at(built)
+    }
+
     /// The reference for the v3 API. The test must have required [`Etcd37`].
     pub fn oracle() -> Self {
         tools::required(Etcd37).etcd

@@ -257,6 +257,15 @@ impl Tool for LastRelease {
     }
 }
 
+/// The node of release 0.3.0, for the code that only its members and backups reach. Without it, the test is skipped.
+pub fn release_0_3() -> Option<Binary> {
+    let Some(path) = std::env::var_os("QUORATE_RELEASE_0_3") else {
+        skip("only `tests/run --long` builds release 0.3.0");
+        return None;
+    };
+    Some(Binary::at(path))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
