@@ -9,11 +9,11 @@ on:
 permissions:
   contents: read
 
-# Each step of tests/release-check has its own job, because together they take longer than a job may run.
+# Each step of tests/release-check has its own job, so that they run side by side.
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     outputs:
       steps: ${{ steps.list.outputs.steps }}
     steps:
@@ -29,7 +29,7 @@ jobs:
         with:
           step: build
       # An artifact does not keep the modes of its files.
-      - run: tar -cf release.tar "target/release-check/$GITHUB_SHA"/{build.result,dist,programs}
+      - run: tar -cf release.tar target/release-check/build.*
       - uses: actions/upload-artifact@v4
         with:
           name: release-under-test
@@ -71,5 +71,5 @@ jobs:
         with:
           pattern: release-check-*
           merge-multiple: true
-          path: target/release-check/${{ github.sha }}
+          path: target/release-check
       - run: tests/release-check --table

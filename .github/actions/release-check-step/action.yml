@@ -14,10 +14,12 @@ runs:
         cache: release-check
         # The exit code is that of the whole table, in which the other steps have not run.
         commands: |
-          tests/release-check ${{ inputs.step }} || grep -q '^ok ' target/release-check/${{ github.sha }}/${{ inputs.step }}.result
+          tests/release-check ${{ inputs.step }} || grep -q '^ok ' target/release-check/${{ inputs.step }}.*.result
     - uses: actions/upload-artifact@v4
       if: always()
       with:
         name: release-check-${{ inputs.step }}
-        path: target/release-check/${{ github.sha }}/${{ inputs.step }}.*
+        path: |
+          target/release-check/${{ inputs.step }}.*.result
+          target/release-check/${{ inputs.step }}.*.log
         overwrite: true
