@@ -25,7 +25,7 @@ RUN target=$(rustc --print host-tuple) \
 FROM scratch AS controller
 LABEL org.opencontainers.image.title="Quorate controller" \
       org.opencontainers.image.description="Runs clusters of Quorate on Kubernetes" \
-      org.opencontainers.image.version="0.4.0" \
+      org.opencontainers.image.version="0.5.0" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /out-controller/ /
 USER 65532:65532
@@ -39,7 +39,7 @@ ENTRYPOINT ["/usr/local/bin/quorate-controller"]
 FROM scratch AS etcd
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="An etcd-compatible key-value node that runs as root, as in etcd's image" \
-      org.opencontainers.image.version="0.4.0" \
+      org.opencontainers.image.version="0.5.0" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /out/ /
 COPY --from=build /out-volumes/ /
@@ -51,7 +51,7 @@ ENTRYPOINT ["/usr/local/bin/quorate"]
 FROM scratch AS node
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="An etcd-compatible key-value node" \
-      org.opencontainers.image.version="0.4.0" \
+      org.opencontainers.image.version="0.5.0" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /out/ /
 # A new volume inherits the owner and the mode of its mount point.

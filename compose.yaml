@@ -3,7 +3,7 @@
 name: quorate
 
 x-member: &member
-  image: quorate:0.4.0
+  image: quorate:0.5.0
   pull_policy: never
   restart: unless-stopped
   read_only: true

@@ -1,4 +1,4 @@
-# Prometheus rules for `quoratectl backup run --listen-metrics`, and for a standby. See docs/backup.md.
+# Prometheus rules for `quoratectl backup run --listen-metrics`, and for a standby. See docs/operate/backup.md.
 groups:
   - name: quorate-backup
     rules:

@@ -1,5 +1,5 @@
 # Written by deploy/render from charts/quorate/files/alerts.yaml.
-# Give each cluster a job of its own, whose name begins with quorate. See docs/monitoring.md.
+# Give each cluster a job of its own, whose name begins with quorate. See docs/operate/monitoring.md.
 groups:
   - name: quorate
     rules:

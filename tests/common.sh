@@ -4,6 +4,10 @@
 # Tools and compiled libraries, which all clones of a user share. It can be deleted while no test runs.
 user_cache=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/$(uname -m)
 
+# `cargo test` as `tests/run --all` calls it. Other arguments would compile the tests again.
+checked_test=(cargo test --profile=checked --config=tests/unoptimised.toml --workspace --locked --no-fail-fast
+  --features quorate/etcd-client-tests)
+
 # Prints the arguments of `cargo test` that select a suite. Each test program belongs to exactly one.
 #   e2e           real clusters, which mostly wait
 #   simulations   searches in simulated time, which only compute

@@ -176,7 +176,7 @@ spec:
               app.kubernetes.io/instance: kv
       containers:
         - name: quorate
-          image: "quorate:0.4.0"
+          image: "quorate:0.5.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -318,7 +318,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: certificates
-              image: "quorate:0.4.0"
+              image: "quorate:0.5.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false
@@ -401,7 +401,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: kv-certificates-b3680815
+  name: kv-certificates-69cec754
   namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
@@ -434,7 +434,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: certificates
-          image: "quorate:0.4.0"
+          image: "quorate:0.5.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

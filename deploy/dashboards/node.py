@@ -161,7 +161,7 @@ def traffic() -> list[list[Panel]]:
             latency_graph("Write latency", WRITES),
             graph(
                 "Mean time by stage",
-                "Where the average read, write or lease request spends its time. See docs/slow-requests.md.",
+                "Where the average read, write or lease request spends its time. See docs/operate/slow-requests.md.",
                 {"{{stage}}": f"sum by (stage) ({stages}) / scalar(sum({rate(DURATION + '_count', TIMED)}) > 0)"},
                 "s",
                 stacked=True,
@@ -195,7 +195,8 @@ def errors() -> list[list[Panel]]:
             ),
             graph(
                 "Refusals by limit",
-                "Which limit has refused. See docs/limits.md, and Overload in docs/operations.md.",
+                "Which limit has refused. See docs/operate/tenant-limits.md, "
+                "and Overload in docs/operate/maintenance.md.",
                 {
                     "overload": total(rate("quorate_admission_refusals_total")),
                     "memory quota": total(rate("quorate_state_memory_refusals_total")),

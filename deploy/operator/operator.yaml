@@ -4285,7 +4285,7 @@ spec:
               app.kubernetes.io/instance: quorate-operator
       containers:
         - name: controller
-          image: "quorate-controller:0.4.0"
+          image: "quorate-controller:0.5.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -4293,7 +4293,7 @@ spec:
             capabilities:
               drop: [ALL]
           args:
-            - "--image=quorate:0.4.0"
+            - "--image=quorate:0.5.0"
             - --cluster-domain=cluster.local
             - --listen=0.0.0.0:8080
             - --log-level=info

@@ -29,7 +29,7 @@ fail() {
 
 require() {
   local tool
-  for tool in "$@"; do command -v "$tool" >/dev/null || fail "$tool is missing, see docs/releasing.md"; done
+  for tool in "$@"; do command -v "$tool" >/dev/null || fail "$tool is missing, see docs/internals/releasing.md"; done
 }
 
 # Prints the comment at the head of the running script.

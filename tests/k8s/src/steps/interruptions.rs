@@ -124,8 +124,8 @@ pub fn previous_tasks(settings: &Settings) -> String {
     kubectl(&["patch", role, "--type=json", "--patch", &patch.to_string()]);
     restore(&restored, "r", &from);
     confirm_recovery(&recovered, "r");
-    restored.wait_bound("ETCD_RESTORED_CLUSTER_ID");
-    recovered.wait_bound("ETCD_FORCE_NEW_CLUSTER_MEMBER");
+    restored.wait_bound("ETCD_SUSPEND_START");
+    recovered.wait_bound("ETCD_SUSPEND_START");
     kubectl(&[
         "--namespace",
         controller::NAMESPACE,

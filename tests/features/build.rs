@@ -1,3 +1,0 @@
-//! Empty, because Cargo ignores the build dependencies of a package without a build script.
-
-fn main() {}

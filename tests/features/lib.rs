@@ -1,1 +1,0 @@
-//! Empty, because this package only selects features: see its `Cargo.toml`.
