@@ -283,10 +283,10 @@ impl Barrier {
         while !self.stopped.load(Ordering::Acquire) {
             let rounds = in_flight.len();
             let next_is_due = async {
+                self.wait_for_reads().await;
                 if rounds > 0 {
                     sleep_until(last_began + OVERLAP_AFTER).await;
                 }
-                self.wait_for_reads().await;
             };
             tokio::select! {
                 biased;
