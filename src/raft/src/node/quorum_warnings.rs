@@ -185,7 +185,7 @@ impl Shared {
                 }
                 (Some(_), took) => format!("responds after {} ms", took.unwrap_or_default().as_millis()),
             };
-            format!("{} ({id:x}): {state}", name.unwrap_or_default())
+            format!("{} ({id:x}): {state}", name.unwrap_or("removed member"))
         });
         states.collect::<Vec<_>>().join(", ")
     }
