@@ -55,6 +55,12 @@ impl ElectionTimings {
         measured.is_voting = false;
     }
 
+    /// Whether this member is syncing a vote, or has synced one within `period`.
+    pub(crate) fn has_voted_within(&self, period: Duration) -> bool {
+        let measured = self.0.lock();
+        measured.is_voting || measured.voted.is_some_and(|at| at.elapsed() < period)
+    }
+
     pub(crate) fn record_sync(&self, took: Duration) {
         let mut measured = self.0.lock();
         measured.sync = took;

@@ -13,7 +13,7 @@
 //! [`leader_exit`]: super::leader_exit
 //!
 //! A campaign begins with a pre-vote: this member asks the others whether they would vote for it. While they have
-//! contact with a leader they refuse, and no term changes.
+//! contact with a leader, or have just voted, they refuse, and no term changes.
 
 use super::Shared;
 use crate::handle::RoleWatch;
@@ -91,6 +91,15 @@ impl Shared {
             Duration::ZERO
         };
         Some(contact.at + self.election_timeout + precedence + jitter).max(over)
+    }
+
+    /// Whether this member has just voted, and has not heard of a winner yet. It grants no pre-vote meanwhile. Members
+    /// with fast disks can't know that an election still waits for the sync of a slow one. They would start the next
+    /// term just as its vote decides this one, and depose every winner.
+    pub(super) fn awaits_winner(&self) -> bool {
+        let contact = *self.last_contact.lock();
+        let has_winner = contact.is_some_and(|contact| contact.term >= self.voted.term());
+        !has_winner && self.timings.has_voted_within(self.election_timeout / 4)
     }
 
     pub(super) async fn campaign(&self, pre_vote: bool) -> Result<(), Fatal<TypeConfig>> {

@@ -133,7 +133,9 @@ impl Shared {
             _ => {}
         }
         let response = self.raft.pre_vote(request).await;
-        let response = response.map_err(|error| error.into_fatal().unwrap_or(Fatal::Stopped))?;
+        let mut response = response.map_err(|error| error.into_fatal().unwrap_or(Fatal::Stopped))?;
+        // Checked last, because the request may have waited in openraft's queue for the sync of a vote.
+        response.vote_granted &= !self.awaits_winner();
         if response.vote_granted {
             self.timings.record_pre_vote(self.priorities.rank_of(candidate));
         }

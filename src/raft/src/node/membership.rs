@@ -14,7 +14,9 @@
 //!
 //! A member that is no longer in the table but still in raft's membership is *leaving*. Its vote may be needed to
 //! commit its own removal, for example when one of two voters is removed. So the others keep their links to it and
-//! accept its requests, and its process waits. A leader that is leaving transfers leadership first.
+//! accept its requests, and its process waits. A leader that is removed during its term transfers leadership first. A
+//! leaving member that wins an election removes itself without a transfer, because it could win again after each one
+//! that fails.
 //!
 //! Every member keeps links to the members in the table and to those that are leaving.
 
@@ -68,12 +70,19 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut leading = shared.leading.subscribe();
     let mut table = shared.members_changed.subscribe();
     let mut lags = Lags::new();
+    let mut last_term_as_member = None;
     loop {
         shared.network.members_changed(&shared.nodes());
         let leads = *leading.borrow_and_update();
+        let term = Some(shared.view.leadership.borrow().term);
+        let is_leaving = shared.store.is_removed(MemberId(shared.identity.member));
+        if leads && !is_leaving {
+            last_term_as_member = term;
+        }
+        let transfers_first = is_leaving && last_term_as_member == term;
         if !leads {
             lags.clear();
-        } else if shared.reconcile(&mut lags).await {
+        } else if shared.reconcile(&mut lags, transfers_first).await {
             continue;
         }
         let pause = if leads { CHECK_INTERVAL } else { FOLLOWER_CHECK_INTERVAL };
@@ -92,12 +101,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
 
 impl Shared {
     /// Makes one step towards the table; returns true if another one may follow at once.
-    async fn reconcile(&self, lags: &mut Lags) -> bool {
+    async fn reconcile(&self, lags: &mut Lags, transfers_first: bool) -> bool {
         let Some((step, retain)) = self.next_step(lags) else {
             self.detect_sole_voter();
             return false;
         };
-        if self.store.is_removed(MemberId(self.identity.member)) && self.transfer_before_removal().await {
+        if transfers_first && self.transfer_before_removal().await {
             return false;
         }
         if let Step::RemoveVoters(removed) | Step::RemoveNodes(removed) = &step {

@@ -13,10 +13,10 @@
 //!
 //! Further tests: [`planted`] plants bugs that the simulation must find. [`leader_transfer`] measures a change of the
 //! leader and [`reads`] the cost of a read, both without faults. [`slow`] checks that members elect a leader and write
-//! although links and disks are slow, and [`slow_minority`] that a minority's disks delay no client. [`leader_exit`]
-//! checks when a leader is replaced early, and [`priorities`] and [`stalls`] which member leads. [`link_graphs`] cuts
-//! links in every way. [`auto`] checks that members which are all started with one command line never found two
-//! clusters.
+//! although links and disks are slow, [`slow_voters`] that they do so if only some disks are, and [`slow_minority`]
+//! that a minority's disks delay no client. [`leader_exit`] checks when a leader is replaced early, and [`priorities`]
+//! and [`stalls`] which member leads. [`link_graphs`] cuts links in every way. [`auto`] checks that members which are
+//! all started with one command line never found two clusters.
 //!
 //! `QUORATE_SIM_SEED=n … -- --nocapture seeds` replays one seed and prints what happens. `QUORATE_SIM_MARKS=1` adds a
 //! line for each message. `QUORATE_SIM_SEEDS=a..b`, or a number, runs many seeds.
@@ -48,6 +48,7 @@ mod renewals;
 mod schedule;
 mod slow;
 mod slow_minority;
+mod slow_voters;
 mod stalls;
 mod trace;
 mod v2_keys;
