@@ -167,10 +167,11 @@ impl Facts {
         // The longest log takes over soonest. Other handovers have time, and need a choice that does not change.
         let matched = matches!(reason, Reason::Trouble(_)).then_some(voter.matched);
         let served = self.reach(&self.served_by(target));
+        let stalls_more = |other: &u64| *other != self.leader && self.is_slower(target, *other, LASTING_PERIODS);
         (
             voter.is_sound(),
             served,
-            !self.keeps_stalling(target),
+            !self.voters.keys().any(stalls_more),
             voter.log,
             voter.priority,
             matched,

@@ -129,6 +129,18 @@ fn a_leaving_leader_prefers_reach_to_priority() {
     assert_eq!(targets, [4, 2, 5]);
 }
 
+#[test]
+fn only_much_longer_stalls_outweigh_the_priority_of_a_successor() {
+    let mut facts = healthy(5);
+    facts.trouble = Some(Trouble::Leaving);
+    facts.voter(2).priority = 2;
+    (3..=5).for_each(|id| facts.stall(id, 40, LASTING_PERIODS - 1));
+    facts.stall(2, 50, LASTING_PERIODS);
+    assert_eq!(facts.best().unwrap().0, 2);
+    facts.stall(2, 200, LASTING_PERIODS);
+    assert_eq!(facts.best().unwrap().0, 5);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
