@@ -34,7 +34,9 @@ impl Problem {
     fn threshold(self) -> u32 {
         match self {
             Self::Disconnected | Self::Hanging => CHECKS_PER_TIMEOUT / 2,
-            Self::Late | Self::Leaderless => 3 * CHECKS_PER_TIMEOUT,
+            // After three election timeouts, the others may have deposed this leader.
+            Self::Late => 2 * CHECKS_PER_TIMEOUT,
+            Self::Leaderless => 3 * CHECKS_PER_TIMEOUT,
         }
     }
 }
