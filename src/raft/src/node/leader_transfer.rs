@@ -147,7 +147,8 @@ impl Shared {
             };
             tried.insert(target);
             let _attempt = self.begin_attempt().await;
-            let target_timeout = TARGET_TIMEOUT + self.timings.takeover_time(target);
+            // A second target would split the vote while the first one still syncs its own.
+            let target_timeout = TARGET_TIMEOUT + self.takeover_time(target);
             if !self.wait_for_whole_log(target, target_timeout).await && !later.is_empty() {
                 continue;
             }

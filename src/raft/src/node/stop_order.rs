@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use quorate_store::command::LEAVES_GRANTED;
 use quorate_types::proto::quorate::peer::{LeaveRequest, LeaveResponse, leave_response::State};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,7 +31,11 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The voters that have requested to stop, as this member knows while it leads.
 #[derive(Default)]
-pub(crate) struct StopRequests(Mutex<BTreeMap<u64, StopRequest>>);
+pub(crate) struct StopRequests {
+    by_member: Mutex<BTreeMap<u64, StopRequest>>,
+    /// The term in which this member began to hand over for its own stop.
+    first_resigned_in: OnceLock<u64>,
+}
 
 #[derive(Clone, Copy)]
 struct StopRequest {
@@ -79,11 +84,18 @@ impl Node {
                 return false;
             }
             let staying = shared.staying();
-            if !staying.is_empty() {
-                shared.resign(TRANSFER_TIMEOUT).await;
+            if staying.is_empty() {
+                return shared.is_last_voter();
             }
+            let term = self.term();
+            let first_resigned_in = *shared.stop_requests.first_resigned_in.get_or_init(|| term);
+            if first_resigned_in < term {
+                // This member has won again. Among slower voters, it could do so after each transfer.
+                return true;
+            }
+            shared.resign(TRANSFER_TIMEOUT).await;
             // A member that leads now is queried next time.
-            return staying.is_empty() && shared.is_last_voter();
+            return false;
         }
         if !shared.levels.has_reported(leader, LEAVES_GRANTED) {
             return true;
@@ -107,7 +119,7 @@ impl Shared {
     }
 
     fn decide_leave(&self, member: u64) -> State {
-        let mut stop_requests = self.stop_requests.0.lock();
+        let mut stop_requests = self.stop_requests.by_member.lock();
         let connected = self.connected();
         stop_requests.retain(|id, leave| {
             let counts_for = match (leave.is_granted, connected.contains(id)) {
@@ -123,7 +135,8 @@ impl Shared {
             is_granted: false,
         });
         leave.requested_at = requested_at;
-        let was_granted = leave.is_granted;
+        // The leader's own leave may be of an earlier term, and another leader may have granted others since.
+        let was_granted = leave.is_granted && member != self.identity.member;
         let voter_states = self.voter_states(&stop_requests);
         let is_settled = self
             .view
@@ -156,7 +169,7 @@ impl Shared {
 
     /// Whether a voter has lately asked this leader whether it may stop.
     pub(super) fn is_stopping(&self, member: u64) -> bool {
-        let request = self.stop_requests.0.lock().get(&member).copied();
+        let request = self.stop_requests.by_member.lock().get(&member).copied();
         request.is_some_and(|request| request.requested_at.elapsed() < REQUEST_TTL)
     }
 
@@ -167,7 +180,7 @@ impl Shared {
             connected,
             stopping,
             ..
-        } = self.voter_states(&self.stop_requests.0.lock());
+        } = self.voter_states(&self.stop_requests.by_member.lock());
         let here = voters.intersection(&connected).copied();
         here.filter(|id| !stopping.contains(id)).collect()
     }
