@@ -234,15 +234,18 @@ fn hostile_network() {
 fn partial_partition_moves_leadership_once() {
     requires!(Procfs);
     let _permit = concurrency::shared();
-    let mut cluster = members(3).with_links().with_peer_tls().start();
+    let mut cluster = members(3).election_ms(1500).with_links().with_peer_tls().start();
     let leader = cluster.wait_leader();
     let term = cluster.status(leader).unwrap().raft_term;
     let cut_off = others(&cluster, leader)[0];
     let third = others(&cluster, leader)[1];
     cluster.links().cut_between(leader, cut_off);
     assert_eq!(cluster.wait_leader_without(&[leader]), third);
-    let load = Load::through(&cluster, &[cut_off]).clients(4).start();
-    std::thread::sleep(millis(4000)); // eight election timeouts
+    let load = Load::through(&cluster, &[cut_off])
+        .clients(4)
+        .thinking(millis(5))
+        .start();
+    std::thread::sleep(millis(12_000)); // eight election timeouts
     load.wait_acknowledged(100);
     cluster.links().heal_all();
     assert_eq!(cluster.wait_leader(), third);
@@ -302,7 +305,7 @@ fn paused_member_never_serves_stale_read() {
 fn unreachable_leader_transfers_leadership() {
     requires!(Procfs);
     let _permit = concurrency::shared();
-    let mut cluster = members(3).with_links().start();
+    let mut cluster = members(3).election_ms(1500).with_links().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
     let load = Load::through(&cluster, &rest).clients(6).watchers(2).start();
@@ -320,7 +323,7 @@ fn unreachable_leader_transfers_leadership() {
     cluster.links().shut(leader);
     load.wait_acknowledged(300);
     // Longer than it takes to notice a blocked port and to transfer leadership.
-    std::thread::sleep(millis(2500));
+    std::thread::sleep(millis(7500));
     load.wait_acknowledged(300);
     let now = cluster.status(next).unwrap();
     assert_eq!((now.leader, now.raft_term), (cluster.member_id(next), term));

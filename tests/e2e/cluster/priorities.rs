@@ -28,6 +28,7 @@ fn leadership_goes_to_the_highest_priority_that_runs_and_stays_there() {
         .flag_of(MAIN, "--leader-priority=2")
         .flag_of(THIRD, "--leader-priority=0")
         .with_links()
+        .in_memory()
         .start();
     cluster.links().delay_all(millis(30), millis(0));
     let load = Load::on(&cluster).clients(3).watchers(2).start();

@@ -60,6 +60,7 @@ impl Mixed {
         let mut cluster = Cluster::of(old)
             .members(3)
             .election_ms(2000)
+            .in_memory()
             .flag("--snapshot-count=50")
             .flag("--snapshot-catchup-entries=10")
             .prepare();

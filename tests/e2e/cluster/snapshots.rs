@@ -15,7 +15,9 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// A cluster that purges its log after a few entries.
 fn short_log() -> Options {
+    // These tests disturb the links of one leader, so a busy machine must cause no election.
     members(3)
+        .election_ms(1500)
         .with_links()
         .with_peer_tls()
         .flag("--snapshot-count=50")

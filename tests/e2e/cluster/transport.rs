@@ -1,12 +1,10 @@
 //! Delivery to a peer whose port is blocked, and delivery of the longest requests.
 
-use std::time::Duration;
-
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::{Cluster, http, requires, wait};
 
-use super::{members, move_to, others};
+use super::{members, millis, move_to, others};
 use crate::concurrency;
 use crate::mounts::Freezable;
 use crate::support::binary;
@@ -47,16 +45,19 @@ fn a_follower_with_a_blocked_port_follows() {
     cluster.wait_equal();
 }
 
+/// The election timeout for the longest request, which also sets the request timeout. On a busy machine, the members need
+/// several seconds to copy and sync 68 MiB.
+const ELECTION_MS: u32 = 5000;
+
 /// Members can forward and replicate the longest request that a client may send, and later requests still get through.
 #[test]
 fn the_longest_request_gets_to_all_members() {
-    // The members write 400 MiB to one disk, and have the time of one request for it.
     let _permit = concurrency::alone();
     let bytes = 68 << 20;
     let mut cluster = Cluster::of(&binary())
         .members(3)
-        // A leader steps down if one append takes two election timeouts, and this one can take seconds on a shared disk.
-        .election_ms(5000)
+        .election_ms(ELECTION_MS)
+        .in_memory()
         .flag(&format!("--max-request-bytes={}", 2 * bytes))
         .start();
     let leader = cluster.wait_leader();
@@ -74,7 +75,6 @@ fn the_longest_request_gets_to_all_members() {
 #[test]
 fn a_member_that_writes_for_long_keeps_its_connection() {
     requires!(Mounts);
-    // The leader has one election timeout to encode and send 68 MiB, which takes a fair share of a core.
     let _permit = concurrency::alone();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");
@@ -83,6 +83,8 @@ fn a_member_that_writes_for_long_keeps_its_connection() {
     let bytes = 68 << 20;
     let mut cluster = Cluster::of(&binary())
         .members(3)
+        .election_ms(ELECTION_MS)
+        .in_memory()
         .flag(&format!("--max-request-bytes={}", 2 * bytes))
         .flag_of(2, &format!("--data-dir={}", at.join("data").display()))
         .start();
@@ -103,7 +105,7 @@ fn a_member_that_writes_for_long_keeps_its_connection() {
     let client = cluster.client_of(&[leader]).within(LIMIT);
     let put = wait_for(async move { client.put("long", vec![b'x'; bytes]).await });
     // The leader waits for two election timeouts before it closes a connection.
-    std::thread::sleep(Duration::from_secs(5));
+    std::thread::sleep(3 * millis(ELECTION_MS.into()));
     disk.thaw();
     // Not earlier, because a failed test could not end a member whose disk is frozen.
     put.unwrap();

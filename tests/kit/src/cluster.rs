@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     fn found(options: Options) -> Self {
-        let place = ClusterDir::new();
+        let place = ClusterDir::new(options.in_memory);
         let material =
             |wanted: bool, name: &str| wanted.then(|| Material::create(&place.path().join("tls").join(name)));
         let mut cluster = Self {

@@ -10,6 +10,15 @@ use tempfile::TempDir;
 /// are in the system's temporary directory.
 const FAILED: &str = "QUORATE_FAILED_DIR";
 
+const MEMORY: &str = "/dev/shm";
+
+/// Enough for the largest test. A container has only 64 MB there by default.
+const MEMORY_BYTES_MIN: u64 = 2 << 30;
+
+fn has_room_in_memory() -> bool {
+    rustix::fs::statvfs(MEMORY).is_ok_and(|space| space.f_bavail * space.f_frsize >= MEMORY_BYTES_MIN)
+}
+
 #[derive(Debug)]
 pub(super) struct ClusterDir {
     dir: Option<TempDir>,
@@ -17,8 +26,12 @@ pub(super) struct ClusterDir {
 
 impl ClusterDir {
     /// Creates a directory that is named after the running test.
-    pub(super) fn new() -> Self {
-        let base = std::env::var_os(FAILED).map_or_else(std::env::temp_dir, PathBuf::from);
+    pub(super) fn new(in_memory: bool) -> Self {
+        let base = if in_memory && has_room_in_memory() {
+            PathBuf::from(MEMORY)
+        } else {
+            std::env::var_os(FAILED).map_or_else(std::env::temp_dir, PathBuf::from)
+        };
         std::fs::create_dir_all(&base).unwrap();
         let thread = std::thread::current();
         let test = thread.name().unwrap_or("unnamed").replace("::", "-");
@@ -58,7 +71,7 @@ mod tests {
 
     #[test]
     fn only_a_failed_test_leaves_its_directory_behind() {
-        let place = ClusterDir::new();
+        let place = ClusterDir::new(false);
         let path = place.path().to_owned();
         assert!(path.to_string_lossy().contains("only_a_failed_test"), "{path:?}");
         drop(place);
@@ -66,7 +79,7 @@ mod tests {
 
         let kept = Mutex::new(PathBuf::new());
         let failed = std::panic::catch_unwind(|| {
-            let place = ClusterDir::new();
+            let place = ClusterDir::new(false);
             place.path().clone_into(&mut kept.lock().unwrap());
             panic!("a test that fails");
         });

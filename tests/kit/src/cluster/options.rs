@@ -13,6 +13,7 @@ pub struct Options {
     pub(super) binary: Binary,
     pub(super) size: usize,
     pub(super) links: bool,
+    pub(super) in_memory: bool,
     pub(super) client_tls: bool,
     pub(super) peer_tls: bool,
     pub(super) flags: Vec<String>,
@@ -25,6 +26,7 @@ impl Options {
             binary: binary.clone(),
             size: 1,
             links: false,
+            in_memory: false,
             client_tls: false,
             peer_tls: false,
             flags: Vec::new(),
@@ -41,6 +43,13 @@ impl Options {
     /// Puts proxies between the members, which [`Cluster::links`] controls.
     pub fn with_links(mut self) -> Self {
         self.links = true;
+        self
+    }
+
+    /// Keeps the members' files in memory if the machine has room. For tests that need prompt syncs: on a shared disk, a
+    /// sync also waits for what other tests and the compiler have written.
+    pub fn in_memory(mut self) -> Self {
+        self.in_memory = true;
         self
     }
 
