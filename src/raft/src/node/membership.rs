@@ -57,8 +57,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// transfer.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(600);
 
-/// How long the process of a removed member waits until raft's membership no longer includes it. The remaining members
-/// may need its vote, but may also be unreachable for good.
+/// How long the process of a removed member waits until raft's membership no longer includes it, if the others have a
+/// quorum without it.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Step = ChangeMembers<u64, EmptyNode>;
@@ -317,8 +317,8 @@ fn next_step(
 
 impl Shared {
     /// Waits until this member is removed and raft's membership no longer includes it, or until [`REMOVAL_TIMEOUT`] is
-    /// over. Then calls `on_removed`. It waits without limit if the remaining voters would never have a quorum again,
-    /// as when one of two voters is removed, or three of five.
+    /// over. Then calls `on_removed`. It waits without limit while the remaining voters that it reaches are no quorum,
+    /// because they could not finish the removal without it.
     pub(super) async fn watch_removal(self: Arc<Self>) {
         let own = MemberId(self.identity.member);
         let mut table = self.members_changed.subscribe();
@@ -330,13 +330,14 @@ impl Shared {
         // Peers report the removal as well, by refusing this member's requests: see `Service::admit`.
         while timeout(REMOVAL_TIMEOUT, self.wait_removed(own.0)).await.is_err() {
             // This member knows all removals before its own, and those members may have exited already.
-            if self.is_quorum(|id| !self.store.is_removed(MemberId(id))) {
+            let connected = self.connected();
+            if self.is_quorum(|id| connected.contains(&id) && !self.store.is_removed(MemberId(id))) {
                 warn!(
                     "this member is removed from the cluster, but raft's membership still includes it; exiting anyway"
                 );
                 break;
             }
-            warn!("this member is removed from the cluster, but keeps running, because the others need its vote");
+            warn!("this member is removed from the cluster, but keeps running, because the others may need its vote");
         }
         (self.on_removed)();
     }

@@ -152,6 +152,33 @@ fn a_removed_voter_waits_for_the_only_other_one() {
     });
 }
 
+/// The remaining voters would be a quorum, but one of them is down.
+#[test]
+fn a_removed_voter_stands_in_for_one_that_is_down() {
+    in_world(0, false, calm(4), async |world| {
+        led_by_first(&world).await;
+        Fault::Down(4).inject(&world);
+        Fault::ApplyHangs(1).inject(&world);
+        let remove = Command::MemberRemove(MemberRemove { id: 2, strict: false });
+        assert!(matches!(
+            world.command(2, ELECTION, remove).await,
+            CallResult::Done(Ok((_, Ok(_))))
+        ));
+        Fault::Cut(3, 1).inject(&world);
+        Fault::Cut(3, 2).inject(&world);
+        sleep(2 * ELECTION).await;
+        set_disk_speed(&world, 1, FAST_DISK);
+        sleep(Duration::from_secs(30)).await;
+        let (removed, _) = world.serving(2).unwrap();
+        assert!(node(&world, 1).has_vote(2));
+        assert_eq!(*removed.ending.lock(), None);
+        world.env.net.heal();
+        timeout(16 * ELECTION, put(&world, 1)).await.unwrap();
+        sleep(4 * ELECTION).await;
+        assert!(removed.ending.lock().is_some());
+    });
+}
+
 /// The other two commit the removal before its entry reaches the removed member.
 #[test]
 fn a_member_responds_to_its_own_removal() {
