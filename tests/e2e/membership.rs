@@ -4,7 +4,7 @@
 //! - [`changes`]: members are added, promoted, updated and removed;
 //! - [`growth`]: growth from one member to five and back under a checked load, and snapshots for members that lag
 //!   behind;
-//! - [`votes`]: a member is shown as a voter only once Raft counts it;
+//! - [`votes`]: promotions and removals succeed only once Raft has followed them;
 //! - [`foreign_peers`]: members with a wiped disk, members of another cluster, and a real etcd;
 //! - [`forged`]: a peer with a valid certificate that sends forged requests.
 

@@ -2,8 +2,8 @@
 //! applied. This module checks what the table can't know: whether the URLs are valid, which members are connected and
 //! can sync, and whether a learner has caught up.
 //!
-//! A call returns when its change is applied to the table. Raft's voters follow the table later. A promotion waits
-//! for that, and a removal does so for a limited time. An addition can't, because the new member has not started yet.
+//! A call returns when its change is applied to the table. Raft's voters follow the table later. A promotion and a
+//! removal wait for that. An addition can't, because the new member has not started yet.
 
 use crate::hanging_disks;
 use crate::member::Member;
@@ -17,9 +17,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tracing::{info, warn};
-
-/// How long a removal waits for raft's membership to follow, in election timeouts: long enough for one election.
-const REMOVAL_TIMEOUT_ELECTIONS: u32 = 3;
 
 /// Returns the new member, and all members. `peer_urls` come from [`stored_urls`].
 pub async fn add(
@@ -65,6 +62,8 @@ pub async fn add(
 }
 
 pub async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Result<Vec<pb::Member>, Status> {
+    // A caller that retries takes "member not found" for success.
+    finish_removal(member, id).await?;
     let strict = member.limits.strict_reconfig;
     if strict {
         let known = member.node.members();
@@ -78,16 +77,18 @@ pub async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Res
     let remove = Command::MemberRemove(wire::MemberRemove { id, strict });
     let members = change(member, principal, remove).await?;
     info!("member-id" = %MemberId(id), "removed a member");
-    // The operator may stop the removed member as soon as this call returns, so the others should be able to commit
-    // without it by then. If they are not, the removal is valid all the same.
-    if !member
-        .node
-        .wait_removed(id, member.limits.election_timeout * REMOVAL_TIMEOUT_ELECTIONS)
-        .await
-    {
-        warn!("member-id" = %MemberId(id), "the removed member still counts for the quorum until a majority responds");
-    }
+    finish_removal(member, id).await?;
     Ok(members)
+}
+
+/// If `id` is removed from the table, waits until the others can commit without it. The operator may stop and wipe it as
+/// soon as the removal has succeeded.
+pub async fn finish_removal(member: &Member, id: u64) -> Result<(), Status> {
+    if !member.store.is_removed(MemberId(id)) || member.node.wait_removed(id, member.limits.request_timeout).await {
+        return Ok(());
+    }
+    warn!("member-id" = %MemberId(id), "the removed member still counts for the quorum; keep it running until it exits");
+    Err(Error::Timeout.into())
 }
 
 /// The members that a quorum can rely on.

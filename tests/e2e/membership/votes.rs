@@ -1,10 +1,12 @@
-//! A member is shown as a voter only once Raft counts it.
+//! A member is shown as a voter only once Raft counts it, and its removal succeeds only once Raft no longer does.
 
 use std::time::Duration;
 
+use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::wait::until;
 use quorate_kit::{Cluster, http, requires};
+use quorate_types::proto::etcdserverpb::{MemberRemoveRequest, MemberRemoveResponse};
 
 use super::{ctl, hex, listed, of, put};
 use crate::concurrency;
@@ -60,4 +62,38 @@ fn a_promoted_member_can_stand_in_for_another_at_once() {
     cluster.promote(learner);
     cluster[1 - leader].kill();
     put(&cluster, leader, "key", "value");
+}
+
+/// The operator would stop the member, and the others could need its vote.
+#[test]
+fn a_removal_times_out_while_the_member_still_counts() {
+    requires!(Procfs);
+    let _permit = concurrency::shared();
+    let options = of(3).election_ms(2000).flag("--strict-reconfig-check=false");
+    let mut cluster = options.with_links().start();
+    let leader = cluster.wait_leader();
+    let id = cluster.member_id((leader + 1) % 3);
+    let rpc = cluster[leader].rpc();
+    let remove = || {
+        let rpc = rpc.clone();
+        let path = "/etcdserverpb.Cluster/MemberRemove";
+        wait_for(async move {
+            rpc.unary::<MemberRemoveResponse>(path, &MemberRemoveRequest { id })
+                .await
+        })
+    };
+    // Raft's membership follows the table after three round trips.
+    cluster.links().delay_all(Duration::from_millis(300), Duration::ZERO);
+    let removal = std::thread::scope(|scope| {
+        let removal = scope.spawn(remove);
+        until("the table to change", LIMIT, || {
+            cluster[leader].log().contains("removed a member").then_some(())
+        });
+        cluster.links().isolate(leader);
+        removal.join().unwrap()
+    });
+    assert_eq!(removal.unwrap_err().message(), "etcdserver: request timed out");
+    cluster.links().heal_all();
+    cluster[(leader + 1) % 3].wait_exit(LIMIT);
+    assert_eq!(remove().unwrap_err().message(), "etcdserver: member not found");
 }

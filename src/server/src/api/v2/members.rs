@@ -116,6 +116,8 @@ async fn add(member: &Arc<Member>, principal: &Principal, request: Request<Reque
 
 async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> HandlerResult {
     if member.store.is_removed(MemberId(id)) {
+        let finished = member_changes::finish_removal(member, id).await;
+        finished.map_err(|error| unknown_or_refused(id, error))?;
         return Err(response::error(410, &format!("Member permanently removed: {id:x}")));
     }
     let removed = member_changes::remove(member, principal, id).await;
