@@ -10,7 +10,7 @@ use crate::leadership::Leadership;
 use crate::lessor::StoredLease;
 use crate::proposer::ProposeError;
 use crate::runtime::blocking;
-use crate::types::{TypeConfig, position};
+use crate::types::{LogId, TypeConfig, position};
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::errors::Fatal;
 use quorate_store::planted;
@@ -38,6 +38,7 @@ pub(super) async fn run(
 ) {
     let mut roles = RoleWatch::new(&shared.raft);
     let mut led_term = None;
+    let mut takeover_entry = None;
     let mut won: Option<(u64, Instant)> = None;
     let mut ticks = interval(heartbeat);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -62,7 +63,7 @@ pub(super) async fn run(
         if leads && led_term != Some(term) {
             tokio::select! {
                 biased;
-                () = shared.take_over(term) => {
+                () = shared.take_over(term, &mut takeover_entry) => {
                     led_term = Some(term);
                     shared.leading.send_replace(true);
                 }
@@ -78,6 +79,7 @@ pub(super) async fn run(
             shared.lessor.suspend();
             shared.leading.send_replace(false);
         }
+        takeover_entry = None;
         tokio::select! {
             biased;
             changed = roles.changed(&role) => if changed.is_err() { break },
@@ -167,18 +169,25 @@ impl Shared {
     }
 
     /// Waits until all entries of earlier terms are applied, so that no lease is missed, then starts the deadlines of
-    /// all leases.
-    async fn take_over(&self, term: u64) {
-        let data = self.raft.data_metrics();
-        let last = data.borrow_watched().last_log;
+    /// all leases. `awaited` keeps the entry to wait for between calls, because apply may never reach the end of a log
+    /// that keeps growing.
+    async fn take_over(&self, term: u64, awaited: &mut Option<LogId>) {
+        let is_of_term = |entry: &LogId| entry.leader_id.term == term;
+        let last = self.raft.data_metrics().borrow_watched().last_log;
+        *awaited = awaited.filter(is_of_term).or(last.filter(is_of_term));
         // A leader begins its term with a blank entry. If the last entry is of another term, this term is over and the
         // next one is about to be reported. If apply has ended, consensus will end too. In both cases the caller's
         // other branches take over, so don't return.
-        let Some(last) = last.filter(|last| last.leader_id.term == term) else {
+        let Some(awaited) = awaited.map(|entry| position(entry.index)) else {
             return std::future::pending().await;
         };
-        let last = position(last.index);
-        if self.applied.clone().wait_for(|applied| *applied >= last).await.is_err() {
+        if self
+            .applied
+            .clone()
+            .wait_for(|applied| *applied >= awaited)
+            .await
+            .is_err()
+        {
             return std::future::pending().await;
         }
         let known = || StoredLease::expiring_in(&self.store);

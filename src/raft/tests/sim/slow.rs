@@ -1,6 +1,7 @@
 //! Clusters with long round trips, slow syncs, or a member that cannot keep up with the writes.
 
 use crate::clients::CallResult;
+use crate::lasting::longest_wait;
 use crate::leader_transfer::settled;
 use crate::machine::Crash;
 use crate::plan::{Faults, Plan, Slow};
@@ -110,6 +111,42 @@ fn a_new_leader_accepts_the_first_batch_of_a_follower() {
             let follower = (1..=3).find(|id| ![old, new].contains(id)).unwrap();
             let took = put(&world, follower).await;
             assert!(took < Duration::from_millis(6 * slow.links), "seed {seed}: {took:?}");
+        });
+    }
+}
+
+/// The first entry commits after later ones were appended, and from then on some are always on their way.
+#[test]
+fn a_new_leader_renews_leases_during_steady_writes() {
+    let slow = Slow {
+        links: 100,
+        syncs: 300,
+        one: false,
+    };
+    for seed in 0..3 {
+        in_world(seed, false, without_faults(slow), async |world| {
+            world.slow_down();
+            let old = settled(&world).await;
+            world.crash(old, Crash::Power);
+            let new = loop {
+                match world.leader() {
+                    Some(leader) => break leader,
+                    None => sleep(Duration::from_millis(1)).await,
+                }
+            };
+            let write_steadily = async {
+                loop {
+                    let world = world.clone();
+                    tokio::spawn(async move { put(&world, new).await });
+                    sleep(Duration::from_millis(70)).await;
+                }
+            };
+            let waited = tokio::select! {
+                biased;
+                waited = longest_wait(&world, new, Duration::from_secs(8)) => waited,
+                () = write_steadily => unreachable!(),
+            };
+            assert!(waited < Duration::from_secs(3), "seed {seed}: {waited:?}");
         });
     }
 }
