@@ -12,6 +12,7 @@ use quorate_raft::Node;
 use quorate_store::command::Command;
 use quorate_types::MemberId;
 use quorate_types::proto::quorate::MemberRemove;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -111,8 +112,20 @@ fn a_removed_leader_that_wins_again_removes_itself() {
             world.removing.lock().insert(1);
             tokio::spawn(world.clone().reap_exited());
             world.command(1, 4 * SYNC, remove(1)).await;
-            let waited = longest_wait(&world, 3, 40 * ELECTION).await;
-            assert!(waited < TWO_ELECTIONS, "seed {seed}: {waited:?}");
+            let terms_led = async {
+                let mut terms = BTreeSet::new();
+                for _ in 0..40 * 10 {
+                    if world.leader() == Some(1) {
+                        terms.extend(world.serving(1).map(|(_, node)| node.term()));
+                    }
+                    sleep(ELECTION / 10).await;
+                }
+                terms
+            };
+            let (terms, waited) = tokio::join!(terms_led, longest_wait(&world, 3, 40 * ELECTION));
+            assert!(terms.len() <= 2, "seed {seed}: it has led in the terms {terms:?}");
+            // The others elect a leader before the removal, and again after it.
+            assert!(waited < 2 * TWO_ELECTIONS, "seed {seed}: {waited:?}");
             assert!(world.serving(1).is_none(), "seed {seed}");
         });
     }
