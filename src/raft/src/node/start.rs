@@ -40,6 +40,10 @@ use tokio::sync::RwLock;
 /// long leaves the worker's tasks to another thread meanwhile, see [`runtime::blocking`].
 const THREADS: usize = 1;
 
+/// tokio starts a thread for a blocking call unless one is idle already. On a busy machine, the many short calls of a
+/// member that catches up would start hundreds, each with a stack and a heap of its own.
+const BLOCKING_THREADS_MAX: usize = 32;
+
 /// The default of [`Options::apply_window`].
 pub const APPLY_WINDOW: u64 = 4096;
 
@@ -76,6 +80,7 @@ impl RaftRuntime {
     pub fn start() -> Result<Self, StartError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("raft")
             .enable_all()
             .build()
