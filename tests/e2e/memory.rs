@@ -137,6 +137,9 @@ async fn members_with_64_mib_survive_their_writers_and_a_fourth_that_joins() {
     cluster.wait_equal();
     for (member, limited) in limits.iter().enumerate() {
         limited.check(&mut cluster[member]);
+        // Each thread has a heap of its own. Consensus needs one, and one for each kind of work that it awaits.
+        let threads = cluster[member].threads_named("raft");
+        assert!((1..=8).contains(&threads), "member {member} has {threads} threads");
     }
 }
 

@@ -9,7 +9,7 @@ mod voted_term;
 
 use crate::batch::{self, Batch};
 use crate::proposer::Proposer;
-use crate::runtime::blocking;
+use crate::runtime::{blocking, blocking_io};
 use crate::sole_voter::SoleVoter;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position, to_pos};
 use crate::vote_latencies::ElectionTimings;
@@ -129,6 +129,11 @@ impl LogStore {
         from_start(self.read(range, self.read_bytes)?, start)
     }
 
+    /// Whether the entries from openraft's `index` on can be read without waiting for the disk.
+    pub(crate) fn is_cached(&self, index: u64) -> bool {
+        self.wal.is_cached(position(index))
+    }
+
     /// The newest term in which this member has voted.
     pub fn voted(&self) -> VotedTerm {
         self.voted.clone()
@@ -168,7 +173,7 @@ impl LogStore {
             return Ok(Vec::new());
         }
         let read = || self.wal.read(position(range.start)..position(range.end), max_bytes);
-        let entries = if self.wal.is_cached(position(range.start)) {
+        let entries = if self.is_cached(range.start) {
             read()
         } else {
             blocking(read)
@@ -271,12 +276,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
         if start >= end {
             return Ok(Vec::new());
         }
-        match self.read_piece(start..end) {
-            // openraft truncates without waiting for the replication streams that it has closed, and any error here
-            // would end consensus. It drops what such a stream has read.
-            Err(_) if start >= self.stored().end => Ok(Vec::new()),
-            entries => entries,
+        let entries = if self.is_cached(start) {
+            self.read(start..end, self.read_bytes)?
+        } else {
+            let log = self.clone();
+            blocking_io(move || log.read(start..end, log.read_bytes)).await?
+        };
+        // openraft truncates without waiting for the replication streams that it has closed, and any error here would
+        // end consensus. It drops what such a stream has read. The log may have grown again since the read.
+        let was_truncated = entries.is_empty() && start >= self.stored().start;
+        if was_truncated {
+            return Ok(entries);
         }
+        from_start(entries, start)
     }
 }
 

@@ -15,6 +15,7 @@ mod simulated;
 pub mod watch;
 
 use openraft::async_runtime::AsyncRuntime;
+use std::io;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 #[cfg(feature = "testing")]
@@ -30,8 +31,23 @@ pub use {
     tokio::{spawn, sync::watch, task::spawn_blocking},
 };
 
+/// Runs syncs, reads and long work on another thread than the one that sends heartbeats.
+pub(crate) async fn blocking_io<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    match spawn_blocking(work).await {
+        Ok(result) => result,
+        // The runtime is ending, and will drop this task. openraft would log an error as a failure of the storage.
+        Err(error) if error.is_cancelled() => std::future::pending().await,
+        Err(error) => Err(io::Error::other(error)),
+    }
+}
+
 /// Runs `work`, which may wait for the disk or take long. Another thread runs the other tasks meanwhile, so that
-/// heartbeats continue. That handover wakes a thread, so quick work does without it.
+/// heartbeats continue.
+///
+/// This is only for rare work; frequent work awaits [`blocking_io`]. Each call here asks for a thread and does not wait
+/// for it, so a series of calls starts hundreds on a busy machine, and each keeps about 1 MiB in its own heap.
 pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -45,4 +61,19 @@ pub(crate) fn random_up_to(span: std::time::Duration) -> std::time::Duration {
     use rand_core::TryRng;
     let Ok(drawn) = Runtime::thread_rng().try_next_u32();
     span.mul_f64(f64::from(drawn) / f64::from(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn the_end_of_the_runtime_is_no_io_error() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let handle = runtime.handle().clone();
+        drop(runtime);
+        let _entered = handle.enter();
+        assert!(blocking_io(|| Ok(())).now_or_never().is_none());
+    }
 }

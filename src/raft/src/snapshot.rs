@@ -1,6 +1,7 @@
 //! Snapshots as openraft sees them: an image of the store, with its last entry and its membership.
 
 use crate::batch;
+use crate::runtime::blocking_io;
 use crate::types::{Membership, StoredMembership, TypeConfig, log_id};
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::RaftSnapshotBuilder;
@@ -37,7 +38,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 /// Commits the store, and returns that commit.
 pub(crate) async fn fresh_snapshot(store: &Store) -> io::Result<SnapshotOf<TypeConfig, SnapshotData>> {
     let store = store.clone();
-    let built = spawn_blocking(move || {
+    let built = blocking_io(move || {
         match store.flush() {
             // Name the last commit that is durable, because an error here would stop the node.
             Err(Error::Backend(backend::Error::DiskFull | backend::Error::AheadOfLog)) => {}
@@ -86,13 +87,6 @@ pub(crate) fn copy(store: &Store, image: &Image) -> io::Result<Received> {
         incoming.push(piece).map_err(io::Error::other)?;
     }
     incoming.finish().map_err(io::Error::other)
-}
-
-/// Runs syncs and long reads on other threads than those that send heartbeats.
-pub(crate) async fn spawn_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    crate::runtime::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// The membership of a new cluster, as the store keeps it.

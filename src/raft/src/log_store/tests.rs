@@ -72,6 +72,28 @@ async fn a_stream_that_starts_below_the_log_is_an_error() {
     assert_eq!(store.try_get_log_entries(2..20).await.unwrap().len(), 6);
 }
 
+/// A deposed leader's replication stream reads between the truncation and the new leader's append.
+#[test]
+fn a_read_of_truncated_entries_is_no_error_after_the_log_has_grown_again() {
+    let (_dir, store) = store();
+    append(&store, 10..30, READ_BYTES);
+    assert!(!store.is_cached(10));
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.max_blocking_threads(1).build().unwrap().block_on(async {
+        let (release, released) = mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || released.recv());
+        let mut reader = store.clone();
+        let mut read = std::pin::pin!(reader.limited_get_log_entries(10, 20));
+        assert!(read.as_mut().now_or_never().is_none());
+        finish(|done| store.wal.truncate_after(Some(position(9)), done));
+        drop(release);
+        // The only thread takes its calls in order, so the read has ended after this one.
+        tokio::task::spawn_blocking(|| ()).await.unwrap();
+        append(&store, 10..20, 1);
+        assert_eq!(read.await.unwrap().len(), 0);
+    });
+}
+
 /// Committed entries must not be missing at the end of a stream either.
 #[tokio::test]
 async fn a_stream_that_ends_below_what_is_committed_is_an_error() {

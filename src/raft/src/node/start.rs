@@ -37,12 +37,8 @@ use tokio::sync::RwLock;
 
 /// Worker threads for openraft, apply and the connections to peers. An entry passes through about ten tasks. With a
 /// second worker, most of these steps wake the other thread, which costs more CPU than the steps. Work that may take
-/// long leaves the worker's tasks to another thread meanwhile, see [`runtime::blocking`].
+/// long runs on other threads, see [`runtime::blocking_io`].
 const THREADS: usize = 1;
-
-/// tokio starts a thread for a blocking call unless one is idle already. On a busy machine, the many short calls of a
-/// member that catches up would start hundreds, each with a stack and a heap of its own.
-const BLOCKING_THREADS_MAX: usize = 32;
 
 /// The default of [`Options::apply_window`].
 pub const APPLY_WINDOW: u64 = 4096;
@@ -80,7 +76,6 @@ impl RaftRuntime {
     pub fn start() -> Result<Self, StartError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
-            .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("raft")
             .enable_all()
             .build()

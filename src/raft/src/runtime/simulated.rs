@@ -20,12 +20,17 @@ where
     }
 }
 
-/// [`tokio::task::spawn_blocking`]. In a process, the work runs at once, on this thread.
+/// [`tokio::task::spawn_blocking`]. In a process, the work runs on this thread, and other tasks run before and after it.
 pub async fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, tokio::task::JoinError> {
     match Process::current() {
-        Some(_) => Ok(work()),
+        Some(_) => {
+            tokio::task::yield_now().await;
+            let result = work();
+            tokio::task::yield_now().await;
+            Ok(result)
+        }
         None => tokio::task::spawn_blocking(work).await,
     }
 }

@@ -10,7 +10,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub enum Resolver {
 impl Resolver {
     async fn addresses(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let found = match self {
-            Self::System => look_up(host, port).await?,
+            Self::System => tokio::net::lookup_host((host, port)).await?.collect(),
             Self::Table(table) => table.get(host).cloned().unwrap_or_default(),
         };
         if found.is_empty() {
@@ -43,19 +43,6 @@ impl Resolver {
         }
         Ok(found)
     }
-}
-
-/// Asks the system's resolver on a thread of its own. Lookups that hang would otherwise occupy the few threads that
-/// consensus has for blocking calls.
-async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    if let Ok(ip) = host.parse() {
-        return Ok(vec![SocketAddr::new(ip, port)]);
-    }
-    let name = (host.to_owned(), port);
-    let (sender, found) = tokio::sync::oneshot::channel();
-    let resolve = move || drop(sender.send(name.to_socket_addrs().map(Vec::from_iter)));
-    std::thread::Builder::new().name("resolve".into()).spawn(resolve)?;
-    found.await.map_err(io::Error::other)?
 }
 
 /// Connects to a host before `deadline`. `from`: the address of this member that the host sees, where it can.
