@@ -12,18 +12,20 @@
 //! Invariant: an entry's rows, records, revision and position are in one [`Change`], so a crash can't separate them.
 
 mod compacted_rows;
-pub(crate) mod compaction_slices;
+pub(crate) mod compaction_lag;
+mod compaction_slices;
 mod entry;
 mod operations;
 mod response_limit;
 mod response_values;
 mod txn;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::compaction_slices::Walk;
 use self::entry::{Compaction, Step};
@@ -56,6 +58,8 @@ pub(crate) struct Writer {
     applied: Option<Applied>,
     membership: Option<Bytes>,
     walk: Option<Walk>,
+    /// The memory of the state before the present compactions began, or before it exceeded its quota.
+    bytes_before_compaction: usize,
     unread: Option<Error>,
     failed: bool,
     /// A snapshot that has replaced the file but is not loaded. Holding it keeps any other new file from replacing it.
@@ -77,6 +81,7 @@ impl Applier {
             applied,
             membership,
             walk: None,
+            bytes_before_compaction: 0,
             unread: None,
             failed: false,
             unloaded: None,
@@ -99,11 +104,17 @@ impl Applier {
         self.writer.lock().membership.clone()
     }
 
-    /// Whether an entry of up to 1 MiB can be applied now without waiting for a commit or a slice of compaction.
+    /// Whether an entry of up to 1 MiB can be applied now without waiting for a commit or for compaction.
     pub fn is_ready(&self) -> bool {
-        self.writer
-            .try_lock()
-            .is_some_and(|writer| writer.shared.backend.is_far_from_blocking())
+        let Some(mut writer) = self.writer.try_lock() else {
+            return false;
+        };
+        writer.shared.backend.is_far_from_blocking() && !self.awaits_compaction(&mut writer)
+    }
+
+    /// Without a compacting thread, the owner decides when to compact.
+    fn awaits_compaction(&self, writer: &mut Writer) -> bool {
+        self.worker.is_some() && writer.is_ahead_of_compaction()
     }
 
     /// Applies one entry: runs its commands in order and appends one outcome for each. When it returns, the effects can
@@ -138,9 +149,13 @@ impl Applier {
         out: &mut Vec<Outcome>,
     ) -> Result<bool, Error> {
         let commands = commands.into();
-        self.writer
-            .lock()
-            .run(|writer| writer.apply(time, entry, origin, commands, has_waiter, out))
+        let mut writer = self.writer.lock();
+        if self.awaits_compaction(&mut writer) {
+            let compaction = writer.shared.compaction.clone();
+            let never_cancelled = || Ok::<(), Infallible>(());
+            let Ok(()) = MutexGuard::unlocked(&mut writer, || compaction.wait_until_idle(never_cancelled));
+        }
+        writer.run(|writer| writer.apply(time, entry, origin, commands, has_waiter, out))
     }
 
     /// Applies an entry without an origin, so without a check for repetition.

@@ -32,6 +32,8 @@ pub(crate) struct Walk {
     removal: Removal,
     /// The lowest limit that a slice of this walk had. The whole index is compacted at least up to this revision.
     floor: i64,
+    /// The memory that this walk has freed in the index.
+    pub(super) freed_bytes: usize,
     begun: Stopwatch,
 }
 
@@ -57,6 +59,7 @@ impl Writer {
                     from: Some(Resume::Start),
                     removal: Removal::default(),
                     floor: i64::MAX,
+                    freed_bytes: 0,
                     begun,
                 })
             }
@@ -69,7 +72,9 @@ impl Writer {
                 let mut mvcc = shared.mvcc.write();
                 let floor = floor(&shared, mvcc.compacted);
                 walk.floor = walk.floor.min(floor);
+                let bytes_before = mvcc.index.heap_bytes();
                 walk.from = mvcc.index.compact(from, floor, keys_max, &mut removed);
+                walk.freed_bytes += bytes_before.saturating_sub(mvcc.index.heap_bytes());
                 shared.footprint.set_index(&mvcc.index);
                 drop(mvcc);
                 slice.index_took = index_begun.elapsed();

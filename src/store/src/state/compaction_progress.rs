@@ -80,6 +80,11 @@ impl Compaction {
         self.wake();
     }
 
+    /// Whether the thread has versions to remove that no open read needs.
+    pub fn is_busy(&self) -> bool {
+        self.state.lock().busy
+    }
+
     /// Waits until the thread has removed everything that it can remove now. Calls `check_cancelled` every 20 ms; an
     /// error from it ends the wait.
     pub fn wait_until_idle<E>(&self, check_cancelled: impl Fn() -> Result<(), E>) -> Result<(), E> {

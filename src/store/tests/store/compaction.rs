@@ -114,3 +114,51 @@ fn a_waiter_for_a_compaction_is_always_notified() {
         assert_eq!(reported.iter().collect::<Vec<_>>(), [false, false]);
     }
 }
+
+const QUOTA: usize = 1 << 20;
+
+fn with_quota() -> Node {
+    Node::with(Options {
+        state_bytes: QUOTA,
+        background_compaction: true,
+        ..options()
+    })
+}
+
+/// Puts keys that take about a twentieth of [`QUOTA`].
+fn put_some(node: &mut Node, prefix: &str) {
+    node.apply((0..100).map(|key| put(&format!("{prefix}/{key:0400}"), "v")).collect());
+}
+
+fn compact_to_newest(node: &mut Node) {
+    let revision = node.store.revision();
+    node.one(compact(revision.0)).unwrap();
+}
+
+/// Like a member that catches up: the writes were admitted one round at a time, and now come all at once.
+#[test]
+fn apply_does_not_outrun_compaction_beyond_the_memory_quota() {
+    let mut node = with_quota();
+    for round in 0..30 {
+        for part in 0..10 {
+            put_some(&mut node, &format!("{round}/{part}"));
+            let used = node.store.footprint().total();
+            assert!(used < QUOTA * 3 / 2, "{used} bytes in round {round}");
+        }
+        node.apply(vec![delete("0", "\0"), put("last", "v")]);
+        compact_to_newest(&mut node);
+    }
+}
+
+#[test]
+fn a_store_above_its_quota_applies_while_a_read_blocks_compaction() {
+    let mut node = with_quota();
+    put_some(&mut node, "read");
+    let open_read = node.store.range(&everything(0)).unwrap();
+    for round in 0..50 {
+        put_some(&mut node, &format!("{round}"));
+        compact_to_newest(&mut node);
+    }
+    assert!(node.store.footprint().total() > 2 * QUOTA);
+    assert_eq!(open_read.into_kvs().unwrap().len(), 100);
+}
