@@ -31,7 +31,7 @@ use self::compaction_slices::Walk;
 use self::entry::{Compaction, Step};
 pub use self::operations::Operations;
 use crate::backend::{self, Applied, Change, Durable, SystemTable, SystemWrite};
-use crate::command::{Commands, Outcome};
+use crate::command::{Command, Commands, Outcome};
 use crate::error::Error;
 use crate::event::EventSink;
 use crate::mvcc::SLICE_KEYS;
@@ -58,7 +58,7 @@ pub(crate) struct Writer {
     applied: Option<Applied>,
     membership: Option<Bytes>,
     walk: Option<Walk>,
-    /// The memory of the state before the present compactions began, or before it exceeded its quota.
+    /// The memory of the state before the present compactions began.
     bytes_before_compaction: usize,
     unread: Option<Error>,
     failed: bool,
@@ -104,17 +104,17 @@ impl Applier {
         self.writer.lock().membership.clone()
     }
 
-    /// Whether an entry of up to 1 MiB can be applied now without waiting for a commit or for compaction.
+    /// Whether a [quick](crate::command::is_quick) entry of up to 1 MiB can be applied now without waiting for a commit or for compaction.
     pub fn is_ready(&self) -> bool {
         let Some(mut writer) = self.writer.try_lock() else {
             return false;
         };
-        writer.shared.backend.is_far_from_blocking() && !self.awaits_compaction(&mut writer)
+        writer.shared.backend.is_far_from_blocking() && !self.awaits_compaction(&mut writer, &[])
     }
 
     /// Without a compacting thread, the owner decides when to compact.
-    fn awaits_compaction(&self, writer: &mut Writer) -> bool {
-        self.worker.is_some() && writer.is_ahead_of_compaction()
+    fn awaits_compaction(&self, writer: &mut Writer, commands: &[Command]) -> bool {
+        self.worker.is_some() && writer.is_ahead_of_compaction(commands)
     }
 
     /// Applies one entry: runs its commands in order and appends one outcome for each. When it returns, the effects can
@@ -150,7 +150,7 @@ impl Applier {
     ) -> Result<bool, Error> {
         let commands = commands.into();
         let mut writer = self.writer.lock();
-        if self.awaits_compaction(&mut writer) {
+        if self.awaits_compaction(&mut writer, &commands) {
             let compaction = writer.shared.compaction.clone();
             let never_cancelled = || Ok::<(), Infallible>(());
             let Ok(()) = MutexGuard::unlocked(&mut writer, || compaction.wait_until_idle(never_cancelled));

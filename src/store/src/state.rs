@@ -64,7 +64,7 @@ pub struct Options {
     /// Memory for the events of the v2 API. Default: no limit.
     pub v2_history_bytes: usize,
     /// Memory for [`crate::Footprint::total`]. The store loads and applies more than that, so its owner has to refuse
-    /// writes. But it does not load a snapshot that would exceed it together with the current state, and well above it
+    /// writes. But it does not load a snapshot that would exceed it together with the current state, and above it
     /// apply waits for compaction. Default: no limit.
     pub state_bytes: usize,
     /// Whether the store has a thread that removes compacted rows. If false, the owner calls

@@ -53,7 +53,7 @@ pub use self::snapshot::{Image, Pieces};
 /// sees an older one.
 #[derive(Clone)]
 pub struct Store {
-    root: Arc<Root>,
+    pub(crate) root: Arc<Root>,
 }
 
 impl Store {

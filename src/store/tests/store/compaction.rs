@@ -143,11 +143,23 @@ fn apply_does_not_outrun_compaction_beyond_the_memory_quota() {
         for part in 0..10 {
             put_some(&mut node, &format!("{round}/{part}"));
             let used = node.store.footprint().total();
-            assert!(used < QUOTA * 3 / 2, "{used} bytes in round {round}");
+            assert!(used < QUOTA + QUOTA / 8, "{used} bytes in round {round}");
         }
         node.apply(vec![delete("0", "\0"), put("last", "v")]);
         compact_to_newest(&mut node);
     }
+}
+
+#[test]
+fn a_large_deletion_waits_for_the_memory_that_compaction_frees() {
+    let mut node = with_quota();
+    for _ in 0..3 {
+        node.apply((0..3000).map(|key| put(&format!("{key:04}"), "v")).collect());
+    }
+    assert!(node.store.footprint().total() < QUOTA);
+    compact_to_newest(&mut node);
+    node.one(delete("0", "\0")).unwrap();
+    assert!(!node.store.is_compacting());
 }
 
 #[test]
