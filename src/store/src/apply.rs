@@ -20,18 +20,17 @@ mod response_limit;
 mod response_values;
 mod txn;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use self::compaction_slices::Walk;
 use self::entry::{Compaction, Step};
 pub use self::operations::Operations;
 use crate::backend::{self, Applied, Change, Durable, SystemTable, SystemWrite};
-use crate::command::{Command, Commands, Outcome};
+use crate::command::{Commands, Outcome};
 use crate::error::Error;
 use crate::event::EventSink;
 use crate::mvcc::SLICE_KEYS;
@@ -58,7 +57,8 @@ pub(crate) struct Writer {
     applied: Option<Applied>,
     membership: Option<Bytes>,
     walk: Option<Walk>,
-    /// The memory of the state before the present compactions began.
+    /// The memory of the state before the present compactions began. 0 at the start, so that a member that has
+    /// run out of memory does not grow a little more with each restart.
     bytes_before_compaction: usize,
     unread: Option<Error>,
     failed: bool,
@@ -109,12 +109,8 @@ impl Applier {
         let Some(mut writer) = self.writer.try_lock() else {
             return false;
         };
-        writer.shared.backend.is_far_from_blocking() && !self.awaits_compaction(&mut writer, &[])
-    }
-
-    /// Without a compacting thread, the owner decides when to compact.
-    fn awaits_compaction(&self, writer: &mut Writer, commands: &[Command]) -> bool {
-        self.worker.is_some() && writer.is_ahead_of_compaction(commands)
+        let awaits_compaction = self.worker.is_some() && writer.is_ahead_of_compaction(0);
+        writer.shared.backend.is_far_from_blocking() && !awaits_compaction
     }
 
     /// Applies one entry: runs its commands in order and appends one outcome for each. When it returns, the effects can
@@ -150,10 +146,9 @@ impl Applier {
     ) -> Result<bool, Error> {
         let commands = commands.into();
         let mut writer = self.writer.lock();
-        if self.awaits_compaction(&mut writer, &commands) {
-            let compaction = writer.shared.compaction.clone();
-            let never_cancelled = || Ok::<(), Infallible>(());
-            let Ok(()) = MutexGuard::unlocked(&mut writer, || compaction.wait_until_idle(never_cancelled));
+        // Without a compacting thread, the owner decides when to compact.
+        if self.worker.is_some() {
+            compaction_lag::wait_for_room(&mut writer, &commands);
         }
         writer.run(|writer| writer.apply(time, entry, origin, commands, has_waiter, out))
     }

@@ -372,9 +372,14 @@ impl Backend {
         }
     }
 
+    /// Whether a commit waits for space on the disk.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.shared.disk.load().space().is_stalled()
+    }
+
     /// See [`crate::Store::commit_pending_for`].
     pub(crate) fn commit_pending_for(&self) -> Duration {
-        if self.shared.disk.load().space().is_stalled() {
+        if self.is_stalled() {
             return Duration::ZERO;
         }
         let began = self.shared.control.lock().commit_began;
@@ -504,7 +509,7 @@ impl Backend {
         control.flush_to = control.flush_to.max(target);
         while control.durable < target {
             control.refusal()?;
-            if self.shared.disk.load().space().is_stalled() {
+            if self.is_stalled() {
                 return Err(Error::DiskFull);
             }
             self.await_commit(&mut control)?;

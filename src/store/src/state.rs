@@ -72,6 +72,14 @@ pub struct Options {
     pub background_compaction: bool,
 }
 
+impl Options {
+    /// Memory that the state and the running deletions may take together. It is more than `state_bytes`, so that a full
+    /// member can delete.
+    pub(crate) fn deletion_ceiling(&self) -> usize {
+        self.state_bytes.saturating_add(self.state_bytes / 4)
+    }
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {

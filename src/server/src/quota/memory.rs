@@ -63,12 +63,6 @@ impl MemoryQuota {
         (self.state_bytes / 8).clamp(4 << 20, 64 << 20)
     }
 
-    /// Memory that the state and the running deletions may take together. It is more than the quota, so that a full
-    /// member can delete.
-    fn ceiling(&self) -> usize {
-        self.state_bytes + self.state_bytes / 4
-    }
-
     pub fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation, Full> {
         let rough = store.demand_max(command);
         if rough.growth + rough.deletion <= ROUGH_BYTES
@@ -76,7 +70,7 @@ impl MemoryQuota {
         {
             return Ok(reservation);
         }
-        self.take(store, command, store.demand(command, self.ceiling()))
+        self.take(store, command, store.demand(command, store.deletion_ceiling()))
     }
 
     fn take(&self, store: &Store, command: &Command, demand: MemoryDemand) -> Result<Reservation, Full> {
@@ -92,7 +86,7 @@ impl MemoryQuota {
         }
         // Tombstones grow the index until a compaction removes them.
         if demand.deletion > 0
-            && total + deleting > self.ceiling()
+            && total + deleting > store.deletion_ceiling()
             && deleting + store.tombstone_bytes() > SMALL_DELETION_BYTES
         {
             return Err(Full::Deletion);

@@ -3,32 +3,48 @@
 //! A member admits a write by the memory that its own compactions have freed. A member that catches up, or replays its
 //! log, gets hours of such writes in seconds. It must free the same memory before it applies them.
 
+use parking_lot::MutexGuard;
+
 use super::Writer;
 use crate::Store;
 use crate::command::{Command, is_quick};
 
+/// Waits until the compacting thread has made room for an entry with these commands, or can't free any more.
+pub(super) fn wait_for_room(writer: &mut MutexGuard<'_, Writer>, commands: &[Command]) {
+    let deletion_bytes = writer.deletion_bytes(commands);
+    while writer.is_ahead_of_compaction(deletion_bytes) {
+        let compaction = writer.shared.compaction.clone();
+        MutexGuard::unlocked(writer, || compaction.hurry());
+    }
+}
+
 impl Writer {
-    /// Whether an entry with these commands must wait until the compacting thread has removed all that it can.
-    pub(super) fn is_ahead_of_compaction(&mut self, commands: &[Command]) -> bool {
-        // A restart would load the versions that the walk has removed from the index but not from the file.
-        let freed = self.walk.as_ref().map_or(0, |walk| walk.freed_bytes);
-        let size = self.shared.footprint.get().total() + freed;
+    /// Whether the next entry must wait for the compacting thread.
+    pub(super) fn is_ahead_of_compaction(&mut self, deletion_bytes: usize) -> bool {
+        let used = self.shared.footprint.get().total();
         if !self.shared.compaction.is_busy() {
-            self.bytes_before_compaction = size;
+            self.bytes_before_compaction = used;
             return false;
         }
-        let quota = self.root.options.state_bytes;
+        let options = &self.root.options;
         // Without this allowance, a member whose live state exceeds its quota would stop for each compaction.
-        let limit = quota.max(self.bytes_before_compaction + quota / 16);
-        size + self.deletion_bytes(commands, limit) > limit
+        let allowed = self.bytes_before_compaction + options.state_bytes / 16;
+        // A restart would load the versions that the walk has removed from the index but not from the file.
+        let freed = self.walk.as_ref().map_or(0, |walk| walk.freed_bytes);
+        let is_too_large = used + freed > options.state_bytes.max(allowed);
+        let lacks_room_to_delete = used + deletion_bytes > options.deletion_ceiling().max(allowed);
+        // Compaction stops on a full disk, and only later entries or the purge of the log can free space.
+        (is_too_large || lacks_room_to_delete) && !self.shared.backend.is_stalled()
     }
 
-    /// The memory that the deletion of ranges takes until it is committed. The count stops at `enough`.
-    fn deletion_bytes(&self, commands: &[Command], enough: usize) -> usize {
-        let store = Store {
-            root: self.root.clone(),
-        };
+    /// The memory that the deletion of ranges takes until it is committed. Counted only during a compaction.
+    fn deletion_bytes(&self, commands: &[Command]) -> usize {
         let large = commands.iter().filter(|command| !is_quick(command));
-        large.map(|command| store.demand(command, enough).deletion).sum()
+        let counted = large.filter(|_| self.shared.compaction.is_busy());
+        let demand = |command| {
+            let root = self.root.clone();
+            Store { root }.demand(command, self.root.options.deletion_ceiling())
+        };
+        counted.map(|command| demand(command).deletion).sum()
     }
 }

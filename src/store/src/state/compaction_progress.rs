@@ -34,6 +34,7 @@ struct State {
     waiters: Vec<(i64, Waiter)>,
     /// The thread removes rows or is about to. False while open reads block it.
     busy: bool,
+    delays_apply: bool,
     stop: bool,
 }
 
@@ -82,7 +83,18 @@ impl Compaction {
 
     /// Whether the thread has versions to remove that no open read needs.
     pub fn is_busy(&self) -> bool {
-        self.state.lock().busy
+        let state = self.state.lock();
+        state.busy && !state.stop
+    }
+
+    /// Waits until the thread is idle, but at most 20 ms. The thread makes no pauses meanwhile.
+    pub fn hurry(&self) {
+        let mut state = self.state.lock();
+        if state.busy {
+            state.delays_apply = true;
+            self.changed.wait_for(&mut state, RETRY);
+            state.delays_apply = false;
+        }
     }
 
     /// Waits until the thread has removed everything that it can remove now. Calls `check_cancelled` every 20 ms; an
@@ -153,10 +165,10 @@ impl Compaction {
     }
 
     /// Pauses for as long as `worked`, at most 10 ms, to leave processor and disk to other threads. Skips the pause if
-    /// a caller waits for the compaction. Returns true if the thread should stop.
+    /// apply or a caller waits for the compaction. Returns true if the thread should stop.
     pub fn pause(&self, worked: Duration) -> bool {
         let mut state = self.state.lock();
-        if !state.stop && state.waiters.is_empty() {
+        if !state.stop && state.waiters.is_empty() && !state.delays_apply {
             self.changed.wait_for(&mut state, worked.min(HASH_PAUSE_MAX));
         }
         state.stop
@@ -223,6 +235,7 @@ impl Default for State {
             finished: -1,
             waiters: Vec::new(),
             busy: false,
+            delays_apply: false,
             stop: false,
         }
     }

@@ -37,6 +37,11 @@ impl Store {
         self.root.current.load().footprint.get()
     }
 
+    /// Memory that the state and the running deletions may take together.
+    pub fn deletion_ceiling(&self) -> usize {
+        self.root.options.deletion_ceiling()
+    }
+
     /// Roughly what a compaction would free of deleted keys.
     pub fn tombstone_bytes(&self) -> usize {
         let shared = self.shared();

@@ -1,13 +1,17 @@
 //! Compaction with transactions, watches, crashes and waiting callers.
 
 use std::sync::mpsc;
+use std::time::Duration;
 
 use quorate_store::event::EventKind;
+use quorate_store::testing::MemLocation;
 use quorate_store::{Error, Options, Store};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::{Error as ApiError, KeyRange, Revision};
 
+use crate::kit::backend_run::at;
 use crate::kit::node::{Node, compact, delete, everything, options, put, txn};
+use crate::kit::workload;
 
 /// Whether a revision is compacted depends on the order of entries only, not on how far the removal has come. Otherwise
 /// members could differ (etcd#18667).
@@ -153,13 +157,42 @@ fn apply_does_not_outrun_compaction_beyond_the_memory_quota() {
 #[test]
 fn a_large_deletion_waits_for_the_memory_that_compaction_frees() {
     let mut node = with_quota();
-    for _ in 0..3 {
-        node.apply((0..3000).map(|key| put(&format!("{key:04}"), "v")).collect());
+    for _ in 0..2 {
+        node.apply((0..4000).map(|key| put(&format!("{key:04}"), "v")).collect());
     }
     assert!(node.store.footprint().total() < QUOTA);
     compact_to_newest(&mut node);
     node.one(delete("0", "\0")).unwrap();
     assert!(!node.store.is_compacting());
+}
+
+/// Alarms and changes of the membership come as entries, and so must pass.
+#[test]
+fn apply_does_not_wait_for_a_compaction_that_a_full_disk_has_stopped() {
+    let location = MemLocation::default();
+    let options = Options {
+        state_bytes: QUOTA,
+        background_compaction: true,
+        ..workload::options()
+    };
+    let (store, mut applier) = Store::open_in(Box::new(location.clone()), options, Box::new(())).unwrap();
+    location.disk().set_capacity(location.disk().used());
+    let (done, applied) = mpsc::channel();
+    let applying = std::thread::spawn(move || {
+        for index in 1..60 {
+            let command = |key| match index {
+                15 => compact(100),
+                _ => put(&format!("{index}/{key:0400}"), "v"),
+            };
+            let commands: Vec<_> = (0..100).map(command).collect();
+            applier.apply(at(index), commands, &mut Vec::new()).unwrap();
+        }
+        done.send(()).unwrap();
+    });
+    applied.recv_timeout(Duration::from_secs(30)).unwrap();
+    assert!(store.footprint().total() > 2 * QUOTA);
+    location.disk().set_capacity(u64::MAX);
+    applying.join().unwrap();
 }
 
 #[test]
