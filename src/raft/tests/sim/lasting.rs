@@ -24,10 +24,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The longest wait of a client that counts as served, in election timeouts.
 const WAIT_ELECTIONS: u32 = 5;
 
-/// How much longer they may wait if the majority needs a member whose store hangs. That member may have the longest log
-/// and win the election, and it hands over after this time.
-const HANDOVER_ELECTIONS: u32 = 2;
-
 /// How long the faults last. Within this time, a leader without a quorum falls silent and speaks again.
 const LASTING_ELECTIONS: u32 = 10;
 
@@ -127,21 +123,14 @@ pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTre
     faults.iter().for_each(|fault| fault.inject(world));
     let period = world.env.election * LASTING_ELECTIONS;
     let waits = join_all(members.iter().map(|member| longest_wait(world, *member, period))).await;
-    let majorities = connected_majorities(members.len() as u64, faults);
-    let has_hanging_store =
-        |majority: &BTreeSet<u64>| majority.iter().any(|id| faults.contains(&Fault::ApplyHangs(*id)));
-    let elections_max = if majorities.iter().all(has_hanging_store) {
-        WAIT_ELECTIONS + HANDOVER_ELECTIONS
-    } else {
-        WAIT_ELECTIONS
-    };
     let in_time = members
         .iter()
         .zip(&waits)
-        .filter(|(_, wait)| **wait <= world.env.election * elections_max);
+        .filter(|(_, wait)| **wait <= world.env.election * WAIT_ELECTIONS);
     let served: BTreeSet<u64> = in_time.map(|(member, _)| *member).collect();
     let is_excused = |id: u64| faults.contains(&Fault::ApplyHangs(id)) || faults.contains(&Fault::SlowApply(id));
     let is_served = |majority: &BTreeSet<u64>| majority.iter().all(|id| served.contains(id) || is_excused(*id));
+    let majorities = connected_majorities(members.len() as u64, faults);
     if majorities.is_empty() || majorities.iter().any(is_served) {
         return Ok(served);
     }
