@@ -11,6 +11,8 @@ pub fn config(cases: u32) -> ProptestConfig {
     // Printed only when the test fails.
     println!("QUORATE_SEED={seed}");
     let cases = from_env("QUORATE_CASES", cases);
+    // Proptest prefers its own variable, but does not raise the limit below with it.
+    let cases = from_env("PROPTEST_CASES", cases);
     ProptestConfig {
         cases,
         // The limit is for the whole run, and the generators reject about 15 values for each case.
