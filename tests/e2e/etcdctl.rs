@@ -144,8 +144,7 @@ fn quota_raises_the_alarm_and_disarm_lifts_it() {
     }
     assert_eq!(ctl.ok(&["del", "--prefix", "big/"]), format!("{fitted}\n"));
     let revision = ctl.json(&["get", "none"])["header"]["revision"].to_string();
-    // An unoptimised member needs seconds to hash and remove these values.
-    ctl.ok(&["compaction", "--physical", &revision, "--command-timeout=15s"]);
+    ctl.ok(&["compaction", "--physical", &revision]);
     assert!(
         ctl.fails(&["put", "small", "1"]).contains(NO_SPACE),
         "an alarm stays until it is disarmed"
@@ -448,7 +447,7 @@ fn the_quota_alarm_ends_by_itself_if_the_flag_says_so() {
     });
     ctl.ok(&["del", "--prefix", "big/"]);
     let revision = ctl.json(&["get", "none"])["header"]["revision"].to_string();
-    ctl.ok(&["compaction", "--physical", &revision, "--command-timeout=15s"]);
+    ctl.ok(&["compaction", "--physical", &revision]);
     quorate_kit::wait::until("puts to be accepted again", Duration::from_secs(30), || {
         ctl.call(&["put", "small", "1"]).ok.then_some(())
     });
