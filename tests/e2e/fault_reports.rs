@@ -198,6 +198,30 @@ fn free_pages_do_not_fill_the_quota() {
     assert!(in_use > 0.9 * size(), "{in_use} of {}", size());
 }
 
+/// Otherwise a member whose disk is slow to remove rows would stop the writes of all others.
+#[test]
+fn compacted_rows_that_await_their_removal_raise_no_alarm() {
+    let own = start_with(|config| {
+        config
+            .flag("--quota-backend-bytes=4000000")
+            .flag("--backend-batch-interval=2s")
+    });
+    let rpc = own.node.rpc();
+    wait_for(async move {
+        let value = || (0..1_100_000).map(|_| rand::random()).collect::<Vec<u8>>();
+        let last = value();
+        for _ in 0..3 {
+            put_at(&rpc, "key", value()).await;
+        }
+        let revision = put_at(&rpc, "key", "small").await;
+        let physical = false;
+        let compact = CompactionRequest { revision, physical };
+        let _: CompactionResponse = rpc.unary(COMPACT, &compact).await.unwrap();
+        put_at(&rpc, "key", last).await;
+    });
+    assert!(!own.node.log().contains("NOSPACE"));
+}
+
 /// A renewal that delivers an expired certificate must not end the service, and an alert must be able to show it.
 #[test]
 fn metrics_tell_when_a_renewed_certificate_is_refused() {

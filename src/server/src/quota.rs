@@ -14,11 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 /// How often the size is compared with the quota.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for a write that waits for a compaction.
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The one proposal of the alarm that all refused requests wait for.
 #[derive(Default)]
@@ -41,12 +43,38 @@ impl Member {
         let Some(quota) = self.limits.quota_bytes else {
             return Ok(());
         };
-        if self.store.quota_used_bytes().saturating_add(cost) < quota {
+        if self.fits(cost, quota) {
             return Ok(());
         }
         // Boxed, so that the future of each write stays small.
-        Box::pin(self.raise_nospace()).await;
-        Err(Error::NoSpace.into())
+        Box::pin(self.check_after_compaction(cost, quota)).await
+    }
+
+    fn fits(&self, cost: u64, quota: u64) -> bool {
+        self.store.quota_used_bytes().saturating_add(cost) < quota
+    }
+
+    /// Rows that are compacted but not removed yet raise no alarm, because a member with a slow disk would stop the
+    /// writes of all others. Its own callers wait for the removal instead.
+    async fn check_after_compaction(self: &Arc<Self>, cost: u64, quota: u64) -> Result<(), Status> {
+        let deadline = Instant::now() + self.limits.request_timeout;
+        let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
+        loop {
+            // Read before the size, because the removal may end between the two.
+            let is_freeing_space = self.store.is_freeing_space();
+            if self.fits(cost, quota) {
+                return Ok(());
+            }
+            if !is_freeing_space {
+                self.raise_nospace().await;
+                return Err(Error::NoSpace.into());
+            }
+            if Instant::now() >= deadline || self.store.alarms().iter().any(is_nospace) {
+                return Err(Error::NoSpace.into());
+            }
+            self.store.commit_soon();
+            sleep(COMPACTION_POLL_INTERVAL).await;
+        }
     }
 
     /// Returns when this member has applied the alarm, or when its proposal has failed. Otherwise a refused client

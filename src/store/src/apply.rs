@@ -12,7 +12,7 @@
 //! Invariant: an entry's rows, records, revision and position are in one [`Change`], so a crash can't separate them.
 
 mod compacted_rows;
-pub(crate) mod compaction_lag;
+mod compaction_lag;
 mod compaction_slices;
 mod entry;
 mod operations;

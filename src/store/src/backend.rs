@@ -57,8 +57,8 @@ pub(crate) use self::defragment::Adopt;
 use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};
 use self::disk::{Disk, FileLocation, Location, WaitingDisk};
 pub use self::error::Error;
-pub(crate) use self::format::decode_meta;
 pub use self::format::{FORMAT, MetaRow};
+pub(crate) use self::format::{decode_meta, put_varint, take_varint};
 pub use self::observer::{CommitStats, CompactionSlice, Observer};
 pub use self::options::Options;
 use self::pending::Pending;
@@ -398,7 +398,8 @@ impl Backend {
 
     /// Makes the change readable at once and queues it for the file. Must be called by one thread, in apply order, and
     /// before the new revision is published, because readers of that revision need the rows. The caller must hold no
-    /// lock that readers need, because this blocks while too much is not durable.
+    /// lock that readers need, because this blocks while too much is not durable. A change that removes rows never
+    /// blocks: see [`Backend::has_room_for_removals`].
     pub fn push(&self, change: Change) -> Result<(), Error> {
         let cost = change.cost();
         let Change {
@@ -416,10 +417,8 @@ impl Backend {
             if control.log.has_failed && !control.may_commit(applied) {
                 return Err(Error::AheadOfLog);
             }
-            while control.queued_bytes > 0 && control.queued_bytes + cost.bytes > self.options.pending_bytes_max {
-                control.flush_to = control.pushed;
-                self.await_commit(&mut control)?;
-                control.refusal()?;
+            if removed.is_empty() {
+                self.await_room(&mut control)?;
             }
         }
         let rows = (!rows.is_empty()).then(|| self.shared.pending.push(rows));
@@ -429,6 +428,7 @@ impl Backend {
         let was_full = self.options.fills_commit(&control);
         control.queued_bytes += cost.bytes;
         control.queued_share += cost.share;
+        control.removal_share += cost.removal_share;
         let is_full = self.options.fills_commit(&control);
         self.shared.queued.fetch_add(cost.added as u64, Ordering::Relaxed);
         let first = control.oldest.is_none();
@@ -454,13 +454,45 @@ impl Backend {
         Ok(())
     }
 
-    /// Waits up to `timeout` until less than one full commit is queued. Returns false on a timeout. Returns true at
-    /// once when the backend accepts no more changes, because the queue would never shrink.
-    pub(crate) fn has_room(&self, timeout: Duration) -> bool {
+    /// Waits until [`Backend::push`] would not block.
+    pub(crate) fn wait_for_room(&self) -> Result<(), Error> {
+        self.await_room(&mut self.shared.control.lock())
+    }
+
+    fn await_room(&self, control: &mut MutexGuard<'_, Control>) -> Result<(), Error> {
+        while control.queued_bytes >= self.options.pending_bytes_max.max(1) {
+            control.refusal()?;
+            control.flush_to = control.pushed;
+            self.await_commit(control)?;
+        }
+        Ok(())
+    }
+
+    /// Waits up to `timeout` until less than a full commit is queued, or removals make up less than half of the queue.
+    /// So removals and writes each get half of the commits of a backend that is behind. Returns false on a timeout.
+    /// Returns true at once when the backend accepts no more changes, because the queue would never shrink.
+    pub(crate) fn has_room_for_removals(&self, timeout: Duration) -> bool {
         let mut control = self.shared.control.lock();
-        let is_full = |control: &mut Control| self.options.fills_commit(control) && control.refusal().is_ok();
+        let is_full = |control: &mut Control| {
+            // On a full disk they would only take the room of the entries that can free space.
+            let have_their_share = 2 * control.removal_share >= control.queued_share || self.is_stalled();
+            have_their_share && self.options.fills_commit(control) && control.refusal().is_ok()
+        };
         let waited = self.shared.progress.wait_while_for(&mut control, is_full, timeout);
         !waited.timed_out()
+    }
+
+    /// Whether removals wait for a commit.
+    pub(crate) fn has_queued_removals(&self) -> bool {
+        self.shared.control.lock().removal_share > 0
+    }
+
+    /// Like [`Backend::flush`], without waiting.
+    pub(crate) fn commit_soon(&self) {
+        let mut control = self.shared.control.lock();
+        control.flush_to = control.pushed;
+        drop(control);
+        self.shared.wake();
     }
 
     /// Waits up to 100 ms for a commit by the backend thread. Without a thread, makes the next commit itself.

@@ -258,6 +258,19 @@ impl Store {
         shared.backend.in_use_bytes().saturating_sub(v2_history)
     }
 
+    /// Whether [`Store::quota_used_bytes`] is about to fall, because the file still has rows that compaction removes.
+    /// Rows that an open read needs do not count.
+    pub fn is_freeing_space(&self) -> bool {
+        let shared = self.root.current.load();
+        // In this order, because the compacting thread queues its removals before it becomes idle.
+        shared.compaction.is_busy() || shared.backend.has_queued_removals()
+    }
+
+    /// Like [`Store::flush`], without waiting.
+    pub fn commit_soon(&self) {
+        self.root.current.load().backend.commit_soon();
+    }
+
     /// What [`Store::quota_used_bytes`] leaves out.
     pub fn v2_history_file_bytes(&self) -> u64 {
         self.root.current.load().footprint.v2_history_stored() as u64

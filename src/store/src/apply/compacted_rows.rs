@@ -2,93 +2,129 @@
 //!
 //! The index yields them in key order, the file stores them by revision. Removed in key order, each row makes a commit
 //! rewrite the pages around it. In file order, neighbours are removed together and most pages are freed without a
-//! write.
+//! write. So all rows of a walk are sorted first: in *runs*, which take a few bytes a row and are merged at the end.
 //!
 //! They are lost in a crash. The next start finds the rows in the file again, and compaction starts over.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 
-use roaring::RoaringTreemap;
+use bytes::{Buf, Bytes};
 
-use crate::backend::RowId;
+use crate::backend::{RowId, put_varint, take_varint};
 
-/// Limits `others` to a few MiB. When it is full, rows are handed to the backend before more are collected.
-const OTHERS_MAX: usize = 1 << 16;
+/// Rows of a run. Apply waits while one is sorted, which takes a fraction of a millisecond.
+const RUN_ROWS: usize = 1 << 13;
 
 #[derive(Debug, Default)]
 pub(super) struct Removal {
-    /// Revisions whose first row is to be removed; most have only this one. Each takes between one bit and two bytes.
-    first: RoaringTreemap,
-    /// Further rows of a transaction.
-    others: BTreeSet<RowId>,
+    unsorted: Vec<RowId>,
+    runs: BinaryHeap<Reverse<Run>>,
+}
+
+/// Ascending rows. Runs are ordered by their first row.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Run {
+    first: RowId,
+    /// For each further row: its revision minus that of the row before, and its sub-revision.
+    rest: Bytes,
 }
 
 impl Removal {
     pub fn add(&mut self, rows: &[RowId]) {
-        for row in rows {
-            match u64::try_from(row.main) {
-                Ok(main) if row.sub == 0 => drop(self.first.insert(main)),
-                _ => drop(self.others.insert(*row)),
-            }
+        self.unsorted.extend_from_slice(rows);
+        if self.unsorted.len() >= RUN_ROWS {
+            self.end_run();
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.first.is_empty() && self.others.is_empty()
+        self.unsorted.is_empty() && self.runs.is_empty()
     }
 
-    pub fn is_full(&self) -> bool {
-        self.others.len() >= OTHERS_MAX
-    }
-
-    /// Takes roughly `rows_max` of the oldest rows, ascending.
+    /// Takes up to `rows_max` of the oldest rows, ascending.
     pub fn take(&mut self, rows_max: usize) -> Vec<RowId> {
-        let first: Vec<u64> = self.first.iter().take(rows_max).collect();
-        let (Some(oldest), Some(newest)) = (first.first(), first.last()) else {
-            return std::iter::from_fn(|| self.others.pop_first()).take(rows_max).collect();
-        };
-        self.first.remove_range(*oldest..=*newest);
-        let row = |main| RowId { main, sub: 0 };
-        let mut rows: Vec<_> = first.iter().map(|main| row(*main as i64)).collect();
-        // Further rows of the same revisions are stored beside these.
-        let later = self.others.split_off(&row(*newest as i64 + 1));
-        let neighbours = std::mem::replace(&mut self.others, later);
-        if !neighbours.is_empty() {
-            rows.extend(neighbours);
-            rows.sort_unstable();
+        self.end_run();
+        std::iter::from_fn(|| self.pop_oldest()).take(rows_max).collect()
+    }
+
+    fn end_run(&mut self) {
+        self.unsorted.sort_unstable();
+        self.runs.extend(Run::of(&self.unsorted).map(Reverse));
+        self.unsorted.clear();
+    }
+
+    fn pop_oldest(&mut self) -> Option<RowId> {
+        let mut run = self.runs.peek_mut()?;
+        let oldest = run.0.first;
+        if run.0.advance().is_none() {
+            PeekMut::pop(run);
         }
-        rows
+        Some(oldest)
+    }
+}
+
+impl Run {
+    fn of(sorted: &[RowId]) -> Option<Self> {
+        let first = *sorted.first()?;
+        let mut rest = Vec::new();
+        for pair in sorted.windows(2) {
+            put_varint(&mut rest, pair[1].main.abs_diff(pair[0].main));
+            put_varint(&mut rest, pair[1].sub.into());
+        }
+        let rest = rest.into_boxed_slice().into();
+        Some(Self { first, rest })
+    }
+
+    /// Drops the first row. `None` if that was the last.
+    fn advance(&mut self) -> Option<()> {
+        let mut rest = &self.rest[..];
+        self.first = RowId {
+            main: self.first.main + take_varint(&mut rest)? as i64,
+            sub: take_varint(&mut rest)? as u32,
+        };
+        let taken = self.rest.len() - rest.len();
+        self.rest.advance(taken);
+        Some(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn row(main: i64, sub: u32) -> RowId {
-        RowId { main, sub }
-    }
+    use crate::testing::Rng;
 
     #[test]
     fn rows_come_out_in_the_order_of_the_file() {
+        let mut rng = Rng(1);
+        let mut row = |_| RowId {
+            main: (rng.next() >> (1 + rng.below(63))) as i64,
+            sub: (rng.next() >> (32 + rng.below(32))) as u32,
+        };
+        let mut rows: Vec<RowId> = (0..3 * RUN_ROWS + 5).map(&mut row).collect();
         let mut removal = Removal::default();
-        removal.add(&[
-            row(9, 0),
-            row(1 << 40, 0),
-            row(2, 1),
-            row(5, 0),
-            row(5, 2),
-            row(2, 0),
-            row(9, 1),
-        ]);
-        removal.add(&[row(1 << 40, 7)]);
-        assert_eq!(removal.take(2), [row(2, 0), row(2, 1), row(5, 0), row(5, 2)]);
-        assert_eq!(removal.take(1), [row(9, 0), row(9, 1)]);
-        assert!(!removal.is_empty());
-        assert_eq!(removal.take(5), [row(1 << 40, 0), row(1 << 40, 7)]);
-        removal.add(&[row(7, 3), row(7, 1)]);
-        assert_eq!(removal.take(1), [row(7, 1)]);
-        assert_eq!(removal.take(1), [row(7, 3)]);
+        rows.chunks(1000).for_each(|slice| removal.add(slice));
+        rows.sort_unstable();
+        for slice in rows.chunks(256) {
+            assert!(!removal.is_empty());
+            assert_eq!(removal.take(256), slice);
+        }
         assert!(removal.is_empty() && removal.take(1).is_empty());
+    }
+
+    /// A walk collects all its rows, so they must take far less memory than the versions that it frees.
+    #[test]
+    fn a_row_takes_a_few_bytes() {
+        const ROWS: usize = 4 * RUN_ROWS;
+        let mut rng = Rng(2);
+        let mut removal = Removal::default();
+        for _ in 0..ROWS {
+            let main = rng.below(10_000_000) as i64;
+            let sub = rng.below(1000) as u32;
+            removal.add(&[RowId { main, sub }]);
+        }
+        let bytes: usize = removal.runs.iter().map(|run| run.0.rest.len()).sum();
+        assert!(removal.unsorted.is_empty() && bytes <= 4 * ROWS, "{bytes} bytes");
     }
 }

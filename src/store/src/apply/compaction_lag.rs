@@ -9,8 +9,14 @@ use super::Writer;
 use crate::Store;
 use crate::command::{Command, is_quick};
 
-/// Waits until the compacting thread has made room for an entry with these commands, or can't free any more.
+/// Waits until the backend's queue has room. Then waits until the compacting thread has made room for an entry with
+/// these commands, or can't free any more.
 pub(super) fn wait_for_room(writer: &mut MutexGuard<'_, Writer>, commands: &[Command]) {
+    if !writer.shared.backend.is_far_from_blocking() {
+        let shared = writer.shared.clone();
+        // Without the lock, or compaction would get only one slice for each commit. The push reports an error.
+        let _ = MutexGuard::unlocked(writer, || shared.backend.wait_for_room());
+    }
     let deletion_bytes = writer.deletion_bytes(commands);
     while writer.is_ahead_of_compaction(deletion_bytes) {
         let compaction = writer.shared.compaction.clone();

@@ -66,7 +66,7 @@ impl Writer {
         };
         let mut slice = backend::CompactionSlice::default();
         match &walk.from {
-            Some(from) if !walk.removal.is_full() => {
+            Some(from) => {
                 let mut removed = Vec::new();
                 let index_begun = watch();
                 let mut mvcc = shared.mvcc.write();
@@ -81,7 +81,7 @@ impl Writer {
                 removed.iter().for_each(|id| shared.values.remove(*id));
                 walk.removal.add(&removed);
             }
-            _ => {
+            None => {
                 // Limited to what fits into one commit in the worst case, in which each row has a neighbour that stays.
                 let commit_bytes = self.root.options.backend.commit_bytes;
                 let removed = walk

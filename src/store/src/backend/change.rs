@@ -141,12 +141,14 @@ pub const REMOVAL_BYTES_MAX: usize = 8 << 10;
 /// The approximate cost of a change until it is durable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost {
-    /// Memory, and work of the commit.
+    /// Memory.
     pub bytes: usize,
     /// The part of `bytes` by which the file will grow.
     pub added: usize,
     /// Its share of a full commit.
     pub share: usize,
+    /// The part of `share` that removals cause.
+    pub removal_share: usize,
 }
 
 /// A byte of a record counts this much less towards a full commit than one of a row. Rows are appended, but of the
@@ -162,12 +164,14 @@ impl Change {
             .map(|(_, k, v)| 64 + k.len() + v.as_ref().map_or(0, Record::size))
             .sum();
         let gaps = self.removed.windows(2).filter(|pair| pair[0].main + 1 < pair[1].main);
-        let removals = self.removed.len() * REMOVAL_BYTES + gaps.count() * REMOVAL_BYTES_MAX;
+        let removal_bytes = self.removed.len() * REMOVAL_BYTES;
+        let removal_share = removal_bytes + gaps.count() * REMOVAL_BYTES_MAX;
         let added = 64 + rows + system;
         Cost {
-            bytes: added + removals,
+            bytes: added + removal_bytes,
             added,
-            share: 64 + rows + removals + system / RECORD_SHARE,
+            share: 64 + rows + removal_share + system / RECORD_SHARE,
+            removal_share,
         }
     }
 }

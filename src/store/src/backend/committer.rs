@@ -215,6 +215,7 @@ impl Committer {
             control.durable += batch.len() as u64;
             control.queued_bytes -= bytes;
             control.queued_share -= total(|cost| cost.share);
+            control.removal_share -= total(|cost| cost.removal_share);
             self.shared
                 .queued
                 .fetch_sub(total(|cost| cost.added) as u64, Ordering::Relaxed);

@@ -201,7 +201,7 @@ fn open_sealed<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     (crc32c::crc32c_append(crc32c::crc32c(key), body) == u32::from_le_bytes(*crc)).then_some(body)
 }
 
-pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -209,7 +209,7 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-pub(super) fn take_varint(from: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take_varint(from: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let (&byte, rest) = from.split_first()?;

@@ -73,6 +73,8 @@ pub(super) struct Control {
     pub queued_bytes: usize,
     /// Their share of a full commit.
     pub queued_share: usize,
+    /// The part of `queued_share` that removals cause.
+    pub removal_share: usize,
     /// Bytes in use at the last commit of this process.
     pub in_use: u64,
     /// When the oldest change in the queue arrived.

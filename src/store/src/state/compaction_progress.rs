@@ -174,10 +174,9 @@ impl Compaction {
         state.stop
     }
 
-    /// Waits while a full commit is queued at the backend. Otherwise removals would fill the queue, and apply would
-    /// block on it.
+    /// Waits while removals have more than their share of the backend's queue.
     pub fn let_commit(&self, shared: &Shared) {
-        while !self.state.lock().stop && !shared.backend.has_room(RETRY) {}
+        while !self.state.lock().stop && !shared.backend.has_room_for_removals(RETRY) {}
     }
 
     pub fn wait_for(&self, revision: i64, done: Waiter) {

@@ -3,14 +3,15 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use quorate_store::backend::SyncedLog;
 use quorate_store::event::EventKind;
-use quorate_store::testing::MemLocation;
+use quorate_store::testing::{MemLocation, Op};
 use quorate_store::{Error, Options, Store};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::{Error as ApiError, KeyRange, Revision};
 
-use crate::kit::backend_run::at;
-use crate::kit::node::{Node, compact, delete, everything, options, put, txn};
+use crate::kit::backend_run::{at, wait_for};
+use crate::kit::node::{Node, compact, delete, everything, options, put, put_request, txn};
 use crate::kit::workload;
 
 /// Whether a revision is compacted depends on the order of entries only, not on how far the removal has come. Otherwise
@@ -206,4 +207,86 @@ fn a_store_above_its_quota_applies_while_a_read_blocks_compaction() {
     }
     assert!(node.store.footprint().total() > 2 * QUOTA);
     assert_eq!(open_read.into_kvs().unwrap().len(), 100);
+}
+
+/// Commits wait for the log, so this stops them as a slow disk does.
+fn hold_commits(store: &Store) {
+    store.set_synced_log(SyncedLog {
+        upto: 0,
+        has_failed: false,
+    });
+}
+
+/// A backend that is behind never has less than a full commit queued, and apply waits for it most of the time.
+#[test]
+fn compaction_goes_on_while_apply_waits_for_the_backend() {
+    let mut options = Options {
+        background_compaction: true,
+        ..workload::options()
+    };
+    options.backend.pending_bytes_max = 2 << 20;
+    let (store, mut applier) = Store::open_in(Box::new(MemLocation::default()), options, Box::new(())).unwrap();
+    hold_commits(&store);
+    let value = "v".repeat(1000);
+    let puts = || (0..3000).map(|_| put("key", &value));
+    let applying = std::thread::scope(|scope| {
+        let applying = scope.spawn(|| {
+            let entries = [puts().chain([compact(3000)]).collect::<Vec<_>>(), puts().collect()];
+            for (commands, index) in entries.into_iter().zip(1..) {
+                applier.apply(at(index), commands, &mut Vec::new()).unwrap();
+            }
+        });
+        let has_walked = || store.compacted() == 3000 && !store.is_compacting();
+        let walked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| wait_for("the walk", has_walked)));
+        let was_held = !applying.is_finished() && store.is_freeing_space();
+        // Also after a failure, or the scope would wait for ever.
+        store.set_synced_log(SyncedLog::default());
+        walked.map(|()| was_held)
+    });
+    assert!(applying.unwrap());
+    store.flush().unwrap();
+    wait_for("the compacting thread", || !store.is_freeing_space());
+    assert!(store.quota_used_bytes() < 3002 * 1500, "{}", store.quota_used_bytes());
+}
+
+/// As after the expiry of Kubernetes' events: the order of the keys is not that of the file, and most rows have a
+/// sub-revision. Each further pass over the file would rewrite all its pages.
+#[test]
+fn many_rows_of_transactions_are_removed_in_one_pass() {
+    const KEYS: u32 = 80_000;
+    let location = MemLocation::default();
+    let mut options = workload::options();
+    options.backend.commit_bytes = 2 << 20;
+    let (store, mut applier) = Store::open_in(Box::new(location.clone()), options, Box::new(())).unwrap();
+    let mut index = 0;
+    let mut apply = |applier: &mut quorate_store::Applier, command| {
+        index += 1;
+        applier.apply(at(index), vec![command], &mut Vec::new()).unwrap();
+    };
+    let value = "v".repeat(100);
+    let create = |number: u32| {
+        let key = format!("{:08x}", number.wrapping_mul(2_654_435_761));
+        Request::RequestPut(put_request(&key, &value))
+    };
+    for first in (0..KEYS).step_by(100) {
+        apply(&mut applier, txn((first..first + 100).map(create).collect()));
+    }
+    apply(&mut applier, delete("\0", "\0"));
+    apply(&mut applier, put("last", "v"));
+    apply(&mut applier, compact(store.revision().0));
+    store.flush().unwrap();
+    let data_bytes = store.quota_used_bytes();
+    location.disk().start_trace();
+    while applier.compact_step(1000).unwrap() {}
+    store.flush().unwrap();
+    assert!(store.quota_used_bytes() < 10_000);
+    let len = |op: &Op| match op {
+        Op::Write(_, bytes) => bytes.len() as u64,
+        Op::SetLen(_) | Op::Sync => 0,
+    };
+    let written: u64 = location.disk().trace().iter().map(len).sum();
+    assert!(
+        written < data_bytes / 8,
+        "{written} bytes written to remove {data_bytes}"
+    );
 }
