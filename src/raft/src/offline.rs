@@ -5,7 +5,7 @@ use std::io;
 
 use openraft::EntryPayload;
 use quorate_store::command::Command;
-use quorate_store::{Applied, Applier, Store};
+use quorate_store::{Applied, Applier, ApplyEnd, Store};
 use quorate_wal::{Entry, LogPos, Wal};
 
 use crate::batch;
@@ -95,7 +95,8 @@ pub fn apply_entry(entry: Entry, applier: &mut Applier) -> io::Result<()> {
             let commands = batch.commands().map_err(io::Error::other)?;
             let time = stamp.map(|stamp| stamp.time);
             let applied = applier.apply_at(time, at, batch.origin(), false, commands, &mut Vec::new());
-            applied.map_err(io::Error::other)?;
+            // Without a waiter, no response lacks values.
+            let _: ApplyEnd = applied.map_err(io::Error::other)?;
         }
         EntryPayload::Membership(membership) => {
             let stored = StoredMembership::new(Some(log_id(at.term, at.index - 1)), membership);

@@ -4,12 +4,14 @@
 
 mod kit;
 
+use bytes::Bytes;
 use kit::cluster::Cluster;
 use kit::{Disks, counting, delete, options, put, runtime, until, value};
 use quorate_raft::{Node, Options, ProposeError, StartError};
-use quorate_store::command::Command;
+use quorate_store::command::{Command, Reply};
 use quorate_store::testing::{ALL_CASES, MemDisk, Replay, Rng, Survives};
-use quorate_types::proto::etcdserverpb::DeleteRangeRequest;
+use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget};
+use quorate_types::proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, TxnRequest};
 use quorate_wal::disk::Tear;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -472,5 +474,60 @@ fn heartbeats_go_on_during_a_long_apply() {
     gate.set_closed(false);
     cluster.runtime.block_on(response).unwrap().unwrap();
     assert_eq!(value(node, "k"), None);
+    cluster.stop();
+}
+
+/// Each of these commands names one key, and needs its old value.
+#[test]
+fn a_leader_sends_heartbeats_while_apply_waits_for_a_read() {
+    let old = Bytes::from(vec![7; 600_000]);
+    let put_with = |prev_kv, ignore_value| {
+        Command::Put(PutRequest {
+            key: "k".into(),
+            prev_kv,
+            ignore_value,
+            ..Default::default()
+        })
+    };
+    let compare = Command::Txn(TxnRequest {
+        compare: vec![Compare {
+            key: "k".into(),
+            target: CompareTarget::Value.into(),
+            result: CompareResult::Greater.into(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    });
+    let cluster = Cluster::start(LONG);
+    let leader = cluster.wait_leader();
+    let node = &cluster.nodes[&leader];
+    let disk = &cluster.disks[&leader].store;
+    for command in [put_with(true, false), put_with(false, true), compare] {
+        cluster
+            .runtime
+            .block_on(node.propose(&put("k", old.clone(), 0)))
+            .unwrap();
+        node.store().flush().unwrap();
+        until("the value has left the memory", || {
+            node.store().sizes().pending_bytes == 0
+        });
+        disk.hold_reads(true);
+        let response = node.proposer().propose(&command).unwrap();
+        until("apply reads", || disk.has_held_a_read());
+        let before = cluster.requests_sent(leader);
+        until("the leader sends heartbeats", || {
+            cluster.requests_sent(leader) > before + 20
+        });
+        assert_eq!(node.store().live_keys(), 1, "readers of the index do not wait either");
+        disk.hold_reads(false);
+        match cluster.runtime.block_on(response).unwrap().unwrap().result.unwrap() {
+            Reply::Put(response) => {
+                let found = response.prev_kv.map(|pair| pair.value).or_else(|| value(node, "k"));
+                assert!(found == Some(old.clone()));
+            }
+            Reply::Txn(response) => assert!(response.succeeded),
+            other => panic!("{other:?}"),
+        }
+    }
     cluster.stop();
 }

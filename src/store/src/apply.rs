@@ -5,6 +5,7 @@
 //! * [`txn`] — transactions: plan, check, execute;
 //! * [`operations`] — counts the operations, for metrics;
 //! * [`response_limit`] — limits the size of responses, before anything runs;
+//! * [`deciding_values`] — reads the old values that commands depend on, before the locks are taken;
 //! * [`response_values`] — reads the old values that responses need, after the locks are released;
 //! * [`compaction_slices`] — removes compacted versions in slices between the entries; [`compacted_rows`] — the order
 //!   of removal.
@@ -14,6 +15,7 @@
 mod compacted_rows;
 mod compaction_lag;
 mod compaction_slices;
+mod deciding_values;
 mod entry;
 mod operations;
 mod response_limit;
@@ -27,10 +29,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use self::compaction_slices::Walk;
+use self::deciding_values::DecidingValues;
 use self::entry::{Compaction, Step};
 pub use self::operations::Operations;
+pub use self::response_values::MissingValues;
 use crate::backend::{self, Applied, Change, Durable, SystemTable, SystemWrite};
-use crate::command::{Commands, Outcome};
+use crate::command::{Command, Commands, Outcome};
 use crate::error::Error;
 use crate::event::EventSink;
 use crate::mvcc::SLICE_KEYS;
@@ -49,6 +53,17 @@ pub struct Applier {
     worker: Option<JoinHandle<()>>,
 }
 
+/// How the apply of an entry has ended.
+#[must_use]
+pub enum ApplyEnd {
+    Done,
+    /// The effects can be read, but the outcomes are not complete before [`Applier::read_values`].
+    LacksValues(MissingValues),
+    /// The batch is a repeated one, too far behind newer batches of its member, or of a removed member. Only the
+    /// position has advanced, and there are no outcomes.
+    Skipped,
+}
+
 /// State for which apply and the compacting thread take turns.
 pub(crate) struct Writer {
     root: Arc<Root>,
@@ -60,6 +75,7 @@ pub(crate) struct Writer {
     /// The memory of the state before the present compactions began. 0 at the start, so that a member that has
     /// run out of memory does not grow a little more with each restart.
     bytes_before_compaction: usize,
+    deciding: DecidingValues,
     unread: Option<Error>,
     failed: bool,
     /// A snapshot that has replaced the file but is not loaded. Holding it keeps any other new file from replacing it.
@@ -82,6 +98,7 @@ impl Applier {
             membership,
             walk: None,
             bytes_before_compaction: 0,
+            deciding: DecidingValues::default(),
             unread: None,
             failed: false,
             unloaded: None,
@@ -104,21 +121,22 @@ impl Applier {
         self.writer.lock().membership.clone()
     }
 
-    /// Whether a [quick](crate::command::is_quick) entry of up to 1 MiB can be applied now without waiting for a commit or for compaction.
-    pub fn is_ready(&self) -> bool {
+    /// Whether [`Applier::apply_at`] can apply these [quick](crate::command::is_quick) commands of up to 1 MiB next,
+    /// without waiting for a read, a commit or compaction.
+    pub fn is_ready(&self, commands: &[Command]) -> bool {
         let Some(mut writer) = self.writer.try_lock() else {
             return false;
         };
         let awaits_compaction = self.worker.is_some() && writer.is_ahead_of_compaction(0);
-        writer.shared.backend.is_far_from_blocking() && !awaits_compaction
+        let Writer { shared, deciding, .. } = &mut *writer;
+        shared.backend.is_far_from_blocking() && !awaits_compaction && deciding.fetch_from_memory(shared, commands)
     }
 
     /// Applies one entry: runs its commands in order and appends one outcome for each. When it returns, the effects can
     /// be read and the sink has the events. Any command that can be decoded can be applied, so an error here means that
     /// this member's disk failed, and is final.
     ///
-    /// Returns false if the batch is a repeated one, too far behind newer batches of its member, or of a removed
-    /// member. Then only the position advances, and there are no outcomes.
+    /// Returns false if the batch is [skipped](ApplyEnd::Skipped).
     ///
     /// `has_waiter`: a caller in this process waits for the responses. That is never so for entries of other members or
     /// from before this start. Their responses are built without key-value pairs, which saves the reads. State changes
@@ -131,10 +149,15 @@ impl Applier {
         commands: impl Into<Commands>,
         out: &mut Vec<Outcome>,
     ) -> Result<bool, Error> {
-        self.apply_at(None, entry, origin, has_waiter, commands, out)
+        match self.apply_at(None, entry, origin, has_waiter, commands, out)? {
+            ApplyEnd::Done => Ok(true),
+            ApplyEnd::LacksValues(missing) => self.read_values(missing, out).map(|()| true),
+            ApplyEnd::Skipped => Ok(false),
+        }
     }
 
-    /// Like [`Applier::apply_once`], for an entry on which the leader has stamped the time of the v2 keys.
+    /// Like [`Applier::apply_once`], but reads no value from the file for a response. `time` is that of the v2 keys, if
+    /// the leader has stamped it on the entry.
     pub fn apply_at(
         &mut self,
         time: Option<i64>,
@@ -143,7 +166,7 @@ impl Applier {
         has_waiter: bool,
         commands: impl Into<Commands>,
         out: &mut Vec<Outcome>,
-    ) -> Result<bool, Error> {
+    ) -> Result<ApplyEnd, Error> {
         let commands = commands.into();
         let mut writer = self.writer.lock();
         // Without a compacting thread, the owner decides when to compact.
@@ -151,6 +174,12 @@ impl Applier {
             compaction_lag::wait_for_room(&mut writer, &commands);
         }
         writer.run(|writer| writer.apply(time, entry, origin, commands, has_waiter, out))
+    }
+
+    /// Completes the outcomes of the last entry with values from the file.
+    pub fn read_values(&mut self, missing: MissingValues, out: &mut [Outcome]) -> Result<(), Error> {
+        let unread = missing.fill(out);
+        self.writer.lock().run(|writer| writer.record_unread(unread))
     }
 
     /// Applies an entry without an origin, so without a check for repetition.
@@ -267,12 +296,14 @@ impl Writer {
         commands: Commands,
         has_waiter: bool,
         out: &mut Vec<Outcome>,
-    ) -> Result<bool, Error> {
+    ) -> Result<ApplyEnd, Error> {
         self.follows(entry)?;
         let shared = self.shared.clone();
         let first = out.len();
         let users_before = shared.users();
-        let mut step = Step::new(&shared, entry.term, has_waiter);
+        let mut deciding = std::mem::take(&mut self.deciding);
+        deciding.fetch_from_file(&shared, &commands);
+        let mut step = Step::new(&shared, entry.term, has_waiter, deciding);
         let fresh = step.begin(origin, time) || planted!(ExecutedTwice);
         if fresh {
             for (principal, command) in commands {
@@ -342,13 +373,22 @@ impl Writer {
             }
             shared.compaction.begin();
         }
-        let unread = response_values::fill(&shared, &mut out[first..], &done.fills);
-        match done.unread.or(unread) {
+        self.record_unread(done.unread)?;
+        match response_values::fill_from_memory(&shared, out, first, done.fills)? {
+            Some(missing) => Ok(ApplyEnd::LacksValues(missing)),
+            None if fresh => Ok(ApplyEnd::Done),
+            None => Ok(ApplyEnd::Skipped),
+        }
+    }
+
+    /// Records why a value that a response needs could not be read.
+    fn record_unread(&mut self, unread: Option<Error>) -> Result<(), Error> {
+        match unread {
             // The file as a whole failed, not just one stored value: this member can't continue.
             Some(error) if !error.is_corruption() => Err(error),
             corrupt => {
                 self.unread = corrupt.or_else(|| self.unread.take());
-                Ok(fresh)
+                Ok(())
             }
         }
     }
@@ -409,6 +449,7 @@ impl Writer {
         self.applied = applied;
         self.membership = membership;
         self.walk = None;
+        self.deciding = DecidingValues::default();
         let wanted = self.shared.mvcc.read().compacted >= 0;
         // Replaced before the old file is retired: a caller that gets `Replaced` from the old one then finds the new
         // one.

@@ -44,6 +44,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 pub use self::applied_batches::AppliedBatches;
@@ -525,6 +526,11 @@ impl Backend {
             Some(source) => Err(Error::Poisoned { source }),
             None => Ok(committed),
         }
+    }
+
+    /// The value of a row that is still in memory.
+    pub(crate) fn pending_value(&self, id: RowId) -> Option<Bytes> {
+        self.shared.pending.get(id)
     }
 
     /// The last commit and everything pushed since.

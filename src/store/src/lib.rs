@@ -13,8 +13,8 @@
 //! * [`lease_ttl`] — the limits of the TTL of a lease;
 //! * [`mvcc`] — the index of all versions of all keys;
 //! * [`backend`] — the durable store below all of it: one file, one writer, and consistent views for readers;
-//! * [`event`] — changes in the form in which watchers get them; [`error`]; [`simulation_hooks`] and [`yielding`], for
-//!   threads; [`prefix_map`].
+//! * [`event`] — changes in the form in which watchers get them; [`error`]; [`simulation_hooks`], [`yielding`] and
+//!   [`file_reads`], for threads; [`prefix_map`].
 //!
 //! The feature `testing` adds two things for simulations: `testing`, disks in memory that fail on demand, and
 //! `Store::open_stepped`, a store without threads.
@@ -26,6 +26,7 @@ pub mod backend;
 pub mod command;
 pub mod error;
 pub mod event;
+mod file_reads;
 pub mod lease_ttl;
 pub mod mvcc;
 pub mod planted_bugs;
@@ -42,10 +43,11 @@ pub mod validate;
 pub mod watch;
 mod yielding;
 
-pub use apply::Applier;
+pub use apply::{Applier, ApplyEnd, MissingValues};
 pub use backend::Applied;
 pub use error::Error;
 pub use event::EventSink;
+pub use file_reads::without_file_reads;
 pub use state::Options;
 pub use state::footprint::Footprint;
 pub use state::hash_kv::HashKv;

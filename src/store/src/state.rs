@@ -36,11 +36,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_types::proto::quorate::peer::NewestBatch;
 
 use crate::backend::disk::Location;
-use crate::backend::{self, Applied, Backend, SyncedLog};
+use crate::backend::{self, Applied, Backend, RowId, SyncedLog};
 use crate::mvcc::index::Index;
 use crate::mvcc::open_reads::OpenReads;
 use crate::mvcc::value_cache::ValueCache;
@@ -152,6 +153,11 @@ impl Shared {
         let revision = self.tables.read().standby.partial_after();
         let _mvcc = self.mvcc.write();
         self.partial_after.store(revision, Ordering::Release);
+    }
+
+    /// A value from the cache or from the pending rows.
+    pub fn value_in_memory(&self, id: RowId) -> Option<Bytes> {
+        self.values.get(id).or_else(|| self.backend.pending_value(id))
     }
 
     pub fn revision(&self) -> i64 {

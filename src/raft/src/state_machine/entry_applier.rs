@@ -9,7 +9,7 @@ use crate::types::{Entry, LogId, Membership, StoredMembership, TypeConfig, log_i
 use openraft::EntryPayload;
 use openraft::storage::{ApplyResponder, EntryResponder};
 use quorate_store::command::{Command, Commands, Op, Outcome, Reply, is_quick};
-use quorate_store::{Applied, Applier, Received, Store};
+use quorate_store::{Applied, Applier, ApplyEnd, MissingValues, Received, Store, without_file_reads};
 use quorate_types::proto::quorate::LeaseRemainder;
 use std::collections::VecDeque;
 use std::io;
@@ -33,7 +33,7 @@ pub(super) enum Thread {
 pub(super) enum TurnEnd {
     QueueEmpty,
     BudgetUsed,
-    /// The next entry needs [`Thread::Blocking`].
+    /// The next entry, or the responses of the last one, need [`Thread::Blocking`].
     WouldBlock,
 }
 
@@ -45,6 +45,22 @@ struct QueuedEntry {
     responder: Option<ApplyResponder<TypeConfig>>,
 }
 
+/// A batch that the store has applied, and whose listeners are not notified yet.
+struct AppliedBatch {
+    at: Applied,
+    batch: batch::Batch,
+    ops: Vec<Op>,
+    leases: Vec<LeaseChange>,
+    begun: Instant,
+}
+
+/// An entry whose responses need values from the file.
+struct Unfinished {
+    applied: AppliedBatch,
+    missing: MissingValues,
+    responder: Option<ApplyResponder<TypeConfig>>,
+}
+
 pub(super) struct EntryApplier {
     applier: Applier,
     store: Store,
@@ -52,6 +68,7 @@ pub(super) struct EntryApplier {
     listeners: Arc<Listeners>,
     queue: VecDeque<QueuedEntry>,
     outcomes: Vec<Outcome>,
+    unfinished: Option<Unfinished>,
     /// A snapshot was installed that only the next start loads. Until then nothing is applied, and the applied position
     /// stays, so that no read takes the old state for the new one.
     awaits_restart: bool,
@@ -66,6 +83,7 @@ impl EntryApplier {
             listeners,
             queue: VecDeque::new(),
             outcomes: Vec::new(),
+            unfinished: None,
             awaits_restart: false,
         }
     }
@@ -96,9 +114,23 @@ impl EntryApplier {
 
     /// Applies the first entries of the queue.
     pub fn take_turn(&mut self, thread: Thread) -> io::Result<TurnEnd> {
+        match thread {
+            Thread::Consensus => without_file_reads(|| self.apply_some(thread)),
+            Thread::Blocking => self.apply_some(thread),
+        }
+    }
+
+    fn apply_some(&mut self, thread: Thread) -> io::Result<TurnEnd> {
         let mut turn_commands = 0;
         let mut turn_bytes = 0;
-        while let Some(next) = self.queue.front() {
+        loop {
+            if self.unfinished.is_some() && thread == Thread::Consensus {
+                return Ok(TurnEnd::WouldBlock);
+            }
+            self.finish_responses()?;
+            let Some(next) = self.queue.front() else {
+                return Ok(TurnEnd::QueueEmpty);
+            };
             if turn_commands >= TURN_COMMANDS || turn_bytes >= TURN_BYTES {
                 return Ok(TurnEnd::BudgetUsed);
             }
@@ -115,14 +147,25 @@ impl EntryApplier {
                 turn_bytes += batch.len();
                 next.commands = Some(commands);
             }
-            if thread == Thread::Consensus && !(next.is_quick() && self.applier.is_ready()) {
+            let commands = next.commands.as_deref().unwrap_or_default();
+            if thread == Thread::Consensus && !(next.is_quick() && self.applier.is_ready(commands)) {
                 return Ok(TurnEnd::WouldBlock);
             }
             if let Some(next) = self.queue.pop_front() {
                 self.apply(next)?;
             }
         }
-        Ok(TurnEnd::QueueEmpty)
+    }
+
+    fn finish_responses(&mut self) -> io::Result<()> {
+        let Some(unfinished) = self.unfinished.take() else {
+            return Ok(());
+        };
+        let read = self.applier.read_values(unfinished.missing, &mut self.outcomes);
+        read.map_err(io::Error::other)?;
+        self.notify(unfinished.applied);
+        respond(unfinished.responder);
+        Ok(())
     }
 
     /// Replaces the first placeholders of the queue by their entries. Later entries of the log may not be committed.
@@ -145,13 +188,14 @@ impl EntryApplier {
         let id = queued.entry.log_id;
         match queued.entry.payload {
             _ if self.awaits_restart => {}
-            EntryPayload::Normal(batch) => self.apply_batch(at, &batch, queued.commands.unwrap_or_default())?,
+            EntryPayload::Normal(batch) => {
+                let commands = queued.commands.unwrap_or_default();
+                return self.apply_batch(at, batch, commands, queued.responder);
+            }
             EntryPayload::Membership(membership) => self.apply_membership(at, id, membership)?,
             EntryPayload::Blank => self.apply_blank(at)?,
         }
-        if let Some(responder) = queued.responder {
-            responder.send(());
-        }
+        respond(queued.responder);
         Ok(())
     }
 
@@ -161,12 +205,19 @@ impl EntryApplier {
         Ok(())
     }
 
-    fn apply_batch(&mut self, at: Applied, batch: &batch::Batch, commands: Commands) -> io::Result<()> {
+    fn apply_batch(
+        &mut self,
+        at: Applied,
+        batch: batch::Batch,
+        commands: Commands,
+        responder: Option<ApplyResponder<TypeConfig>>,
+    ) -> io::Result<()> {
         let stamp = batch.stamp();
         if batch.needs_time() && stamp.is_none_or(|stamp| stamp.term != at.term) {
             // The leader has changed twice between stamp and append. This is so rare that the callers may get an error.
             self.apply_blank(at)?;
             self.listeners.proposer.already_applied(batch.origin());
+            respond(responder);
             return Ok(());
         }
         if let Some(stamp) = stamp {
@@ -179,7 +230,7 @@ impl EntryApplier {
         self.listeners.proposer.apply_clock.start(begun);
         let origin = batch.origin();
         let has_callers = self.listeners.proposer.has_callers(origin);
-        let fresh = self
+        let end = self
             .applier
             .apply_at(
                 stamp.map(|stamp| stamp.time),
@@ -190,13 +241,43 @@ impl EntryApplier {
                 &mut self.outcomes,
             )
             .map_err(io::Error::other)?;
+        let applied = AppliedBatch {
+            at,
+            batch,
+            ops,
+            leases,
+            begun,
+        };
+        match end {
+            ApplyEnd::Done => self.notify(applied),
+            ApplyEnd::LacksValues(missing) => {
+                self.unfinished = Some(Unfinished {
+                    applied,
+                    missing,
+                    responder,
+                });
+                return Ok(());
+            }
+            ApplyEnd::Skipped => {
+                self.listeners.proposer.apply_clock.stop(Instant::now());
+                self.listeners.applied.send_replace(at.index);
+                self.listeners.proposer.already_applied(origin);
+            }
+        }
+        respond(responder);
+        Ok(())
+    }
+
+    fn notify(&mut self, applied: AppliedBatch) {
+        let AppliedBatch {
+            at,
+            batch,
+            ops,
+            leases,
+            begun,
+        } = applied;
         let ended = Instant::now();
         self.listeners.proposer.apply_clock.stop(ended);
-        if !fresh {
-            self.listeners.applied.send_replace(at.index);
-            self.listeners.proposer.already_applied(origin);
-            return Ok(());
-        }
         let unreadable = |outcome: &Outcome| outcome.result == Err(quorate_types::Error::ResponseUnreadable);
         if self.outcomes.iter().any(unreadable)
             && let Some(error) = self.applier.take_unread()
@@ -204,7 +285,7 @@ impl EntryApplier {
             error!(index = at.index, %error, "a value that a response needs can't be read");
         }
         self.listeners.observer.applied(&ops, &self.outcomes, ended - begun);
-        self.listeners.observer.applied_batch(batch, ended - begun);
+        self.listeners.observer.applied_batch(&batch, ended - begun);
         for (change, outcome) in leases.into_iter().zip(&self.outcomes) {
             change.notify(&self.listeners.lessor, at.term, outcome);
             if matches!(outcome.result, Ok(Reply::Promoted)) {
@@ -217,8 +298,9 @@ impl EntryApplier {
         if ops.iter().any(|op| matches!(op, Op::Membership | Op::MemberPublish)) {
             self.listeners.members_changed.send_replace(());
         }
-        self.listeners.proposer.applied(origin, self.outcomes.drain(..), ended);
-        Ok(())
+        self.listeners
+            .proposer
+            .applied(batch.origin(), self.outcomes.drain(..), ended);
     }
 
     fn apply_membership(&mut self, at: Applied, id: LogId, membership: Membership) -> io::Result<()> {
@@ -293,6 +375,12 @@ impl LeaseChange {
             }
             _ => {}
         }
+    }
+}
+
+fn respond(responder: Option<ApplyResponder<TypeConfig>>) {
+    if let Some(responder) = responder {
+        responder.send(());
     }
 }
 

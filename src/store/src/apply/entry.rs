@@ -16,6 +16,7 @@ use quorate_types::proto::quorate::Epoch;
 use quorate_types::{Error as ApiError, KeyRange, MemberId, Revision};
 
 use super::APPLY_SLICE_KEYS;
+use super::deciding_values::DecidingValues;
 use super::operations::Operations;
 use super::response_limit::{EarlierOps, ResponseBudget};
 use crate::backend::{Row, RowId, SystemWrite, View};
@@ -58,6 +59,7 @@ pub(super) struct Step<'s> {
     unreadable: Option<Error>,
     unread: Option<Error>,
     compactions: Vec<Compaction>,
+    deciding: DecidingValues,
     view: Option<View>,
     unpublished: Unpublished,
     pub(super) operations: Operations,
@@ -93,7 +95,7 @@ pub(super) struct EntryEffects {
 }
 
 impl<'s> Step<'s> {
-    pub fn new(shared: &'s Shared, term: u64, has_waiter: bool) -> Self {
+    pub fn new(shared: &'s Shared, term: u64, has_waiter: bool, deciding: DecidingValues) -> Self {
         let mvcc = shared.mvcc.write();
         let tables = shared.tables.write();
         Self {
@@ -115,6 +117,7 @@ impl<'s> Step<'s> {
             unreadable: None,
             unread: None,
             compactions: Vec::new(),
+            deciding,
             view: None,
             unpublished: Unpublished::default(),
             operations: Operations::default(),
@@ -399,6 +402,9 @@ impl<'s> Step<'s> {
 
     /// Reads a value at once, while the locks are held: for a value that decides how the command continues.
     pub(super) fn value(&mut self, version: Version) -> Result<Bytes, Error> {
+        if let Some(value) = self.deciding.get(version.row()) {
+            return Ok(value);
+        }
         let Self { shared, rows, view, .. } = self;
         value_now(shared, rows, view, version)
     }

@@ -367,7 +367,7 @@ mod tests {
             }
             ops.insert(at.index(ops.len() + 1), Request::RequestTxn(txn(nested)));
             let shared = node.applier.writer.lock().shared.clone();
-            let mut step = Step::new(&shared, 1, true);
+            let mut step = Step::new(&shared, 1, true, Default::default());
             let outcome = step.run(&Principal::Unnamed, Command::Txn(txn(ops))).unwrap();
             let estimate = ENTRY_RESPONSES_BYTES_MAX - step.budget.left;
             let lens: HashMap<RowId, usize> = step

@@ -1,6 +1,8 @@
 //! Reads the old values that responses contain. While an entry is applied, responses are built without the values of
-//! their pairs, because those may have to be read from the file. They are filled in after the locks are released and
-//! readers can continue. The values still exist then, because compaction can't run before apply has ended.
+//! their pairs. Values that are in memory are filled in after the locks are released. The caller reads the others from
+//! the file, on a thread that may wait for that.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_types::Error as ApiError;
@@ -8,45 +10,102 @@ use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::{self as pb};
 use quorate_types::proto::mvccpb::KeyValue;
 
-use crate::backend::RowId;
+use crate::backend::{RowId, View};
 use crate::command::{Outcome, Reply};
 use crate::error::Error;
 use crate::state::Shared;
 
-/// Fills in the values. `fills` has one element per pair in the responses, in the order in which [`each_pair`] visits
-/// them; `None` means that the pair gets no value. If a value can't be read, only the response that contains it fails:
-/// the command was executed, and its effects need no old value. Returns the first such failure.
-pub(super) fn fill(shared: &Shared, outcomes: &mut [Outcome], fills: &[Option<RowId>]) -> Option<Error> {
-    if fills.is_empty() {
-        return None;
-    }
-    match read(shared, fills) {
-        Ok(values) => {
-            put_in(outcomes, values);
-            None
-        }
-        Err(_) => fill_each(shared, outcomes, fills),
-    }
+/// The values that the responses of an entry still lack. See [`crate::Applier::read_values`].
+pub struct MissingValues {
+    shared: Arc<Shared>,
+    /// Taken before compaction could run again, so it has the values.
+    view: View,
+    /// One element per pair in the responses, in the order in which [`each_pair`] visits them. `None` means that the
+    /// pair gets no value.
+    fills: Vec<Option<RowId>>,
+    /// The position of the entry's first outcome.
+    first: usize,
 }
 
-fn fill_each(shared: &Shared, outcomes: &mut [Outcome], mut fills: &[Option<RowId>]) -> Option<Error> {
-    let mut failure = None;
-    for outcome in outcomes {
-        let mut pairs = 0;
-        if let Ok(reply) = &mut outcome.result {
-            each_pair(reply, &mut |_| pairs += 1);
-        }
-        let (own, rest) = fills.split_at(pairs.min(fills.len()));
-        fills = rest;
-        match read(shared, own) {
-            Ok(values) => put_in(std::slice::from_mut(outcome), values),
-            Err(error) => {
-                outcome.result = Err(ApiError::ResponseUnreadable);
-                failure.get_or_insert(error);
+/// Fills in the values of the outcomes from `first` on, if all are in memory.
+pub(super) fn fill_from_memory(
+    shared: &Arc<Shared>,
+    outcomes: &mut [Outcome],
+    first: usize,
+    fills: Vec<Option<RowId>>,
+) -> Result<Option<MissingValues>, Error> {
+    if fills.is_empty() {
+        return Ok(None);
+    }
+    let value = |id: &Option<RowId>| id.map_or(Some(Bytes::new()), |id| shared.value_in_memory(id));
+    if let Some(values) = fills.iter().map(value).collect() {
+        put_in(&mut outcomes[first..], values);
+        return Ok(None);
+    }
+    Ok(Some(MissingValues {
+        shared: shared.clone(),
+        view: shared.backend.view()?,
+        fills,
+        first,
+    }))
+}
+
+impl MissingValues {
+    /// If a value can't be read, only the response that contains it fails: the command was executed, and its effects
+    /// need no old value. Returns the first such failure.
+    pub(super) fn fill(self, outcomes: &mut [Outcome]) -> Option<Error> {
+        let outcomes = &mut outcomes[self.first..];
+        match self.read(&self.fills) {
+            Ok(values) => {
+                put_in(outcomes, values);
+                None
             }
+            Err(_) => self.fill_each(outcomes),
         }
     }
-    failure
+
+    fn fill_each(&self, outcomes: &mut [Outcome]) -> Option<Error> {
+        let mut fills = &self.fills[..];
+        let mut failure = None;
+        for outcome in outcomes {
+            let mut pairs = 0;
+            if let Ok(reply) = &mut outcome.result {
+                each_pair(reply, &mut |_| pairs += 1);
+            }
+            let (own, rest) = fills.split_at(pairs.min(fills.len()));
+            fills = rest;
+            match self.read(own) {
+                Ok(values) => put_in(std::slice::from_mut(outcome), values),
+                Err(error) => {
+                    outcome.result = Err(ApiError::ResponseUnreadable);
+                    failure.get_or_insert(error);
+                }
+            }
+        }
+        failure
+    }
+
+    fn read(&self, fills: &[Option<RowId>]) -> Result<Vec<Bytes>, Error> {
+        let cache = &self.shared.values;
+        let mut values = vec![Bytes::new(); fills.len()];
+        let mut unknown = Vec::new();
+        for (at, id) in fills.iter().enumerate() {
+            let Some(id) = id else { continue };
+            match cache.get(*id) {
+                Some(value) => values[at] = value,
+                None => unknown.push((*id, at)),
+            }
+        }
+        // Sorted, because neighbours are read with one search of the file.
+        unknown.sort_unstable();
+        let ids: Vec<RowId> = unknown.iter().map(|(id, _)| *id).collect();
+        self.view.values(&ids, |nth, value| {
+            let (id, at) = unknown[nth];
+            cache.missed(id, value.len());
+            values[at] = Bytes::copy_from_slice(value);
+        })?;
+        Ok(values)
+    }
 }
 
 fn put_in(outcomes: &mut [Outcome], values: Vec<Bytes>) {
@@ -62,28 +121,6 @@ fn put_in(outcomes: &mut [Outcome], values: Vec<Bytes>) {
         }
     }
     debug_assert_eq!(pairs, wanted, "each pair has its value");
-}
-
-fn read(shared: &Shared, fills: &[Option<RowId>]) -> Result<Vec<Bytes>, Error> {
-    let mut values = vec![Bytes::new(); fills.len()];
-    let mut unknown = Vec::new();
-    for (at, id) in fills.iter().enumerate() {
-        let Some(id) = id else { continue };
-        match shared.values.get(*id) {
-            Some(value) => values[at] = value,
-            None => unknown.push((*id, at)),
-        }
-    }
-    if !unknown.is_empty() {
-        // Sorted, because neighbours are read with one search of the file.
-        unknown.sort_unstable();
-        let ids: Vec<RowId> = unknown.iter().map(|(id, _)| *id).collect();
-        let view = shared.backend.view()?;
-        view.values(&ids, |nth, value| {
-            values[unknown[nth].1] = Bytes::copy_from_slice(value)
-        })?;
-    }
-    Ok(values)
 }
 
 fn each_pair(reply: &mut Reply, each: &mut impl FnMut(&mut KeyValue)) {

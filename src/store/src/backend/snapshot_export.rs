@@ -14,6 +14,7 @@ use super::format::{self, MetaRow, OWN};
 use super::shared::Shared;
 use super::snapshot_format::{self, Counts, Encoder, Header};
 use super::view::Tables;
+use crate::file_reads;
 use crate::yielding::Yielding;
 
 /// Approximate size of a piece; one with a single long row is larger. Together with the framing that is added for the
@@ -162,6 +163,7 @@ impl Image {
     }
 
     fn file<T>(&self, result: Result<T, impl Into<redb::Error>>) -> Result<T, Error> {
+        file_reads::assert_allowed();
         let result = result.during("read an image out of the file");
         result.inspect_err(|error| self.shared.read_failed(error))
     }

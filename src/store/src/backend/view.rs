@@ -15,6 +15,7 @@ use super::database::CommitMetadata;
 use super::error::{Context, Error};
 use super::format::{self, MetaRow};
 use super::shared::Shared;
+use crate::file_reads;
 
 /// The tables of one commit, which later commits don't change, and the commit's metadata.
 pub(super) struct Tables {
@@ -100,6 +101,7 @@ impl View {
     /// Reports an error of redb itself to the backend, because redb serves no reads after one. Corruption found in a
     /// single stored row does not come through here.
     fn file<T>(&self, doing: &'static str, result: Result<T, impl Into<redb::Error>>) -> Result<T, Error> {
+        file_reads::assert_allowed();
         result.during(doing).inspect_err(|error| self.shared.read_failed(error))
     }
 

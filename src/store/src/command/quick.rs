@@ -1,6 +1,7 @@
 //! Tells commands that are applied in microseconds from those that may touch any number of keys.
 
 use quorate_types::proto::etcdserverpb::TxnRequest;
+use quorate_types::proto::etcdserverpb::range_request::SortTarget;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::quorate::v2_write::Kind;
 
@@ -25,7 +26,10 @@ fn is_quick_txn(txn: &TxnRequest) -> bool {
         && txn.compare.iter().all(|compare| compare.range_end.is_empty())
         && txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
             Some(Request::RequestPut(_)) | None => true,
-            Some(Request::RequestRange(range)) => range.range_end.is_empty(),
+            // A sort by value reads the value while the entry is applied.
+            Some(Request::RequestRange(range)) => {
+                range.range_end.is_empty() && range.sort_target != SortTarget::Value as i32
+            }
             Some(Request::RequestDeleteRange(delete)) => delete.range_end.is_empty(),
             Some(Request::RequestTxn(_)) => false,
         })

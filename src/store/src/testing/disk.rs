@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -57,6 +58,8 @@ struct State {
     writes: u64,
     fail_write: Option<u64>,
     fail_reads: bool,
+    holds_reads: bool,
+    has_held_a_read: bool,
     misread: Option<Misread>,
     /// A write that begins at this offset fails because the disk is full.
     full_at: Option<u64>,
@@ -184,6 +187,17 @@ impl MemDisk {
         self.state().fail_reads = fail;
     }
 
+    /// While this is set, reads wait.
+    pub fn hold_reads(&self, hold: bool) {
+        let mut state = self.state();
+        state.holds_reads = hold;
+        state.has_held_a_read = false;
+    }
+
+    pub fn has_held_a_read(&self) -> bool {
+        self.state().has_held_a_read
+    }
+
     pub fn bytes_read(&self) -> u64 {
         self.state().bytes_read
     }
@@ -254,6 +268,10 @@ impl Disk for MemDisk {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let mut state = self.powered()?;
+        while state.holds_reads {
+            state.has_held_a_read = true;
+            MutexGuard::unlocked(&mut state, || std::thread::sleep(Duration::from_millis(1)));
+        }
         if state.fail_reads {
             return Err(io::Error::from_raw_os_error(5));
         }

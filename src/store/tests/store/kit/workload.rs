@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use quorate_store::backend::{self, Applied};
 use quorate_store::command::{Command, Commands, Outcome, Principal};
-use quorate_store::{Applier, Options, Origin, Store};
+use quorate_store::{Applier, ApplyEnd, Options, Origin, Store};
 use quorate_types::proto::etcdserverpb::{self as pb};
 use quorate_types::proto::quorate as wire;
 use quorate_types::proto::quorate::auth_write::Change;
@@ -160,8 +160,12 @@ impl Workload {
         let time = self.index as i64 * 500;
         let mut commands = Commands::default();
         commands.push(Principal::Member, command);
-        let fresh = applier.apply_at(Some(time), self.at(), origin, true, commands, &mut outcomes);
-        assert!(fresh.unwrap());
+        let end = applier.apply_at(Some(time), self.at(), origin, true, commands, &mut outcomes);
+        match end.unwrap() {
+            ApplyEnd::Done => {}
+            ApplyEnd::LacksValues(missing) => applier.read_values(missing, &mut outcomes).unwrap(),
+            ApplyEnd::Skipped => panic!("entry {} was skipped", self.index),
+        }
         outcomes
     }
 
