@@ -10,6 +10,7 @@
 //! * The hub reads the store only through [`History`]. It reads no clock: the owner calls it when time has passed.
 //! * The applying thread only queues its batches. All work for watchers is done on the dispatcher's thread, which owns
 //!   them all. So the requests, events and progress of a stream have one order and need no lock between them.
+//! * The dispatcher never reads the file. A previous pair that is not in memory comes from the [`prev_reader`].
 //! * A *synced* watcher gets events from the dispatcher. A watcher that is *behind* gets them from recent batches or
 //!   from the history reader, one slice at a time, and delays no other watcher. A watcher is behind if it requested
 //!   past revisions, if its client reads slowly, or if a snapshot skipped revisions.
@@ -31,8 +32,10 @@ mod hub;
 mod inbox;
 mod index;
 mod intervals;
+mod jobs;
 mod outbox;
 mod payload;
+mod prev_reader;
 mod report;
 mod response;
 mod slots;
@@ -41,7 +44,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use history::{History, HistoryError, Replay};
+pub use history::{History, HistoryError, Peeked, Replay};
 pub use hub::{Hub, Stats, Stepper};
 pub use report::Client;
 pub use response::{Header, Response, Segments};

@@ -13,8 +13,9 @@ use crate::error::Error;
 use crate::event::{Event, EventBatch, EventKind};
 use crate::mvcc::pair;
 use crate::mvcc::version::Version;
+use crate::state::Mvcc;
 use crate::tables::auth::permissions::Reader;
-use crate::watch::{History, HistoryError, Replay};
+use crate::watch::{History, HistoryError, Peeked, Replay};
 
 /// Rows that one call scans at most if they don't match, so that a long history of other keys doesn't block the caller.
 const SCAN_ROWS_MAX: usize = 20_000;
@@ -75,6 +76,15 @@ impl Store {
 }
 
 impl Shared {
+    fn peek(&self, key: &[u8], version: Version) -> Peeked {
+        match self.value_in_memory(version.row()) {
+            Some(value) => Peeked::Known(Some(pair::key_value(Bytes::copy_from_slice(key), &version, value))),
+            None => Peeked::Stored {
+                value_len: version.value_len as usize,
+            },
+        }
+    }
+
     /// Adds the values and the revisions of the previous versions.
     fn complete(&self, view: &View, found: Vec<Found>) -> Result<Vec<EventBatch>, Error> {
         let mut prevs = Vec::with_capacity(found.len());
@@ -164,6 +174,18 @@ impl History for Store {
         self.pairs(wanted).map_err(failed)
     }
 
+    fn peek_pairs(&self, wanted: &[(&[u8], Revision)]) -> Vec<Peeked> {
+        let shared = self.shared();
+        let mut peeked = Vec::with_capacity(wanted.len());
+        for some in wanted.chunks(LOOKUPS_PER_LOCK) {
+            let versions = kept_versions(&shared.mvcc.read(), some);
+            for ((key, _), version) in some.iter().zip(versions) {
+                peeked.push(version.map_or(Peeked::Known(None), |version| shared.peek(key, version)));
+            }
+        }
+        peeked
+    }
+
     fn reader(&self, principal: &Principal) -> Reader {
         Store::reader(self, principal)
     }
@@ -176,14 +198,7 @@ impl Store {
         let mut pairs = Vec::with_capacity(wanted.len());
         for some in wanted.chunks(LOOKUPS_PER_LOCK) {
             let mvcc = shared.mvcc.read();
-            let kept = |key: &[u8], version: &Version| {
-                version.main >= mvcc.compacted || mvcc.index.get(key, mvcc.compacted).as_ref() == Some(version)
-            };
-            let written = |(key, at): &(&[u8], Revision)| {
-                let version = mvcc.index.get(key, at.0).filter(|version| version.main == at.0);
-                version.filter(|version| kept(key, version))
-            };
-            let versions: Vec<Option<Version>> = some.iter().map(written).collect();
+            let versions = kept_versions(&mvcc, some);
             let view = shared.backend.view()?;
             drop(mvcc);
             for ((key, _), version) in some.iter().zip(versions) {
@@ -206,6 +221,18 @@ impl Store {
             other => HistoryError::Failed(other.to_string()),
         }
     }
+}
+
+/// The versions that were written at exactly these revisions, unless they are compacted.
+fn kept_versions(mvcc: &Mvcc, wanted: &[(&[u8], Revision)]) -> Vec<Option<Version>> {
+    let kept = |key: &[u8], version: &Version| {
+        version.main >= mvcc.compacted || mvcc.index.get(key, mvcc.compacted).as_ref() == Some(version)
+    };
+    let written = |(key, at): &(&[u8], Revision)| {
+        let version = mvcc.index.get(key, at.0).filter(|version| version.main == at.0);
+        version.filter(|version| kept(key, version))
+    };
+    wanted.iter().map(written).collect()
 }
 
 fn found(key: Bytes, version: Version) -> Found {

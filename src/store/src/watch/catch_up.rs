@@ -6,9 +6,7 @@ use super::REVISIONS_PER_RESPONSE;
 use super::history::{History, HistoryError};
 use super::payload::{Change, Chunk, load_prevs};
 use super::slots::Ticket;
-use parking_lot::{Condvar, Mutex};
 use quorate_types::{KeyRange, Revision};
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// One read that serves all `members`, which are all at the same revision.
@@ -77,42 +75,5 @@ impl Job {
             through: replay.through,
             header: header.max(last),
         })
-    }
-}
-
-/// Jobs for the history reader. The dispatcher limits how many are queued or running.
-#[derive(Debug, Default)]
-pub(super) struct Jobs {
-    state: Mutex<(VecDeque<Job>, bool)>,
-    arrived: Condvar,
-}
-
-impl Jobs {
-    pub(super) fn push(&self, job: Job) {
-        self.state.lock().0.push_back(job);
-        self.arrived.notify_one();
-    }
-
-    pub(super) fn try_pop(&self) -> Option<Job> {
-        self.state.lock().0.pop_front()
-    }
-
-    /// Waits for a job; `None` if the hub has stopped.
-    pub(super) fn pop(&self) -> Option<Job> {
-        let mut state = self.state.lock();
-        loop {
-            if state.1 {
-                return None;
-            }
-            if let Some(job) = state.0.pop_front() {
-                return Some(job);
-            }
-            self.arrived.wait(&mut state);
-        }
-    }
-
-    pub(super) fn stop(&self) {
-        self.state.lock().1 = true;
-        self.arrived.notify_all();
     }
 }

@@ -29,10 +29,12 @@ use super::inbox::{StreamId, WakeReason};
 use super::index::{Index, Membership, WatcherIndex};
 use super::outbox::{Delivery, Full, Outbox, QueuePosition};
 use super::payload::Chunk;
+use super::prev_reader::PrevJob;
 use super::report::Client;
 use super::response::Response;
 use super::slots::{Slots, Ticket};
 use crate::command::Principal;
+use crate::file_reads::without_file_reads;
 use progress::ProgressRequest;
 use quorate_types::Revision;
 use std::collections::BTreeMap;
@@ -60,6 +62,8 @@ pub(super) struct Dispatcher {
     /// Watchers in state `Queued` whose read of history failed. A ticket may belong to a watcher that has changed its
     /// state since.
     retries: Vec<Ticket>,
+    /// Streams whose read of previous pairs failed.
+    prev_retries: Vec<StreamId>,
     turns_since_retry: u32,
     jobs_in_flight: usize,
     progress_requests: Vec<ProgressRequest>,
@@ -134,6 +138,7 @@ impl Dispatcher {
             recent,
             queued: Unsynced::default(),
             retries: Vec::new(),
+            prev_retries: Vec::new(),
             turns_since_retry: 0,
             jobs_in_flight: 0,
             progress_requests: Vec::new(),
@@ -144,6 +149,10 @@ impl Dispatcher {
 
     /// One round: takes what has arrived in the inbox and handles it. True if there is more to do at once.
     pub(super) fn turn(&mut self, retry: bool) -> bool {
+        without_file_reads(|| self.handle_inbox(retry))
+    }
+
+    fn handle_inbox(&mut self, retry: bool) -> bool {
         let work = self.shared.inbox.take();
         if let Some(revision) = work.missed {
             self.skip_to(revision);
@@ -177,6 +186,9 @@ impl Dispatcher {
             for ticket in std::mem::take(&mut self.retries) {
                 self.enqueue(ticket);
             }
+            for stream in std::mem::take(&mut self.prev_retries) {
+                self.touch(stream);
+            }
         }
         self.serve_queued();
         self.shared.counters.behind.store(self.behind, Ordering::Relaxed);
@@ -184,6 +196,10 @@ impl Dispatcher {
             if let Some(Some(stream)) = self.streams.get_mut(id as usize) {
                 stream.touched = false;
                 stream.outbox.wake();
+                if stream.outbox.claim_prevs() {
+                    let outbox = Arc::clone(&stream.outbox);
+                    self.shared.prev_jobs.push(PrevJob { stream: id, outbox });
+                }
             }
         }
         self.queued.has_more()
@@ -198,7 +214,7 @@ impl Dispatcher {
     }
 
     pub(super) fn has_retries(&self) -> bool {
-        !self.retries.is_empty()
+        !self.retries.is_empty() || !self.prev_retries.is_empty()
     }
 
     pub(super) fn has_work(&self) -> bool {

@@ -41,11 +41,26 @@ pub trait History: Send + Sync + 'static {
         wanted.iter().map(|(key, at)| self.pair_at(key, *at)).collect()
     }
 
+    /// Like [`pairs_at`](Self::pairs_at), but reads nothing that is not in memory.
+    fn peek_pairs(&self, wanted: &[(&[u8], Revision)]) -> Vec<Peeked> {
+        vec![Peeked::Stored { value_len: 0 }; wanted.len()]
+    }
+
     /// The keys that a principal may watch. Must show a change of permissions before
     /// [`Hub::reauthorize_all`](super::Hub::reauthorize_all) is called for it.
     fn reader(&self, _principal: &Principal) -> Reader {
         Reader::Unlimited
     }
+}
+
+/// What is known about a pair without a read.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Peeked {
+    /// `None` if compaction has removed the pair.
+    Known(Option<mvccpb::KeyValue>),
+    Stored {
+        value_len: usize,
+    },
 }
 
 /// The result of one read of history.

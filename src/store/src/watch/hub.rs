@@ -1,9 +1,11 @@
 //! The hub's handle and its threads, and a way to run it without threads.
 
-use super::catch_up::Jobs;
+use super::catch_up::Job;
 use super::dispatcher::Dispatcher;
 use super::inbox::{Inbox, Request, WakeReason};
+use super::jobs::Jobs;
 use super::outbox::Totals;
+use super::prev_reader::PrevJob;
 use super::report::ReportRequest;
 use super::{History, Options, WatchStream};
 use crate::event::{EventBatch, EventSink};
@@ -30,7 +32,8 @@ pub struct Hub {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) inbox: Inbox,
-    pub(super) jobs: Jobs,
+    pub(super) jobs: Jobs<Job>,
+    pub(super) prev_jobs: Jobs<PrevJob>,
     pub(super) options: Options,
     pub(super) counters: Counters,
 }
@@ -61,12 +64,19 @@ pub struct Stats {
 }
 
 impl Hub {
-    /// Starts the threads `watch` and `watch-history`. Fails only if the system can't start a thread.
+    /// Starts the threads `watch`, `watch-prev` and `watch-history`. Fails only if the system can't start a thread.
     pub fn start(history: Arc<dyn History>, options: Options) -> io::Result<Self> {
         let shared = Arc::new(Shared::new(options, None));
         let threads = Arc::new(Threads::new(&shared));
         let mut dispatcher = Dispatcher::new(Arc::clone(&history), Arc::clone(&shared));
         threads.spawn("watch", move || run(&mut dispatcher))?;
+        let reader = Arc::clone(&shared);
+        let pairs = Arc::clone(&history);
+        threads.spawn("watch-prev", move || {
+            while let Some(job) = reader.prev_jobs.pop() {
+                job.run(pairs.as_ref(), &reader);
+            }
+        })?;
         let reader = Arc::clone(&shared);
         threads.spawn("watch-history", move || {
             while let Some(job) = reader.jobs.pop() {
@@ -163,7 +173,7 @@ impl Hub {
         }
     }
 
-    /// Stops the threads and waits for them. The streams hand out what is queued, then end.
+    /// Stops the threads and waits for them. The streams hand out what is queued and needs no read, then end.
     pub fn stop(&self) {
         self.threads.stop();
     }
@@ -205,7 +215,8 @@ impl Shared {
     fn new(options: Options, on_work: Option<OnWork>) -> Self {
         Self {
             inbox: Inbox::new(options.inbox_bytes_max, on_work),
-            jobs: Jobs::default(),
+            jobs: Jobs::new(),
+            prev_jobs: Jobs::new(),
             options,
             counters: Counters::default(),
         }
@@ -236,6 +247,7 @@ impl Threads {
     fn stop(&self) {
         self.shared.inbox.stop();
         self.shared.jobs.stop();
+        self.shared.prev_jobs.stop();
         let running = std::mem::take(&mut *self.running.lock());
         for thread in running {
             // An observer may drop the last handle on one of these threads. That thread can't join itself.
@@ -272,8 +284,12 @@ impl Stepper {
         self.dispatcher.turn(true);
     }
 
-    /// Does one read of history. False if there is none to do.
+    /// Does one read of previous pairs or of history. False if there is none to do.
     pub fn read_history(&mut self) -> bool {
+        if let Some(job) = self.shared.prev_jobs.try_pop() {
+            job.run(self.dispatcher.history(), &self.shared);
+            return true;
+        }
         let Some(job) = self.shared.jobs.try_pop() else {
             return false;
         };

@@ -7,10 +7,12 @@
 //! There is always room for responses to requests, because [`Outbox::poll_ready`] stops the client from sending more
 //! requests before too many are queued.
 //!
+//! A response whose previous pairs are [not read yet](super::prev_reader) holds up those behind it.
+//!
 //! Events that a slow client does not read can be taken back ([`Outbox::take_back`]). The watchers read them from
 //! history again when the client reads on.
 
-use super::payload::Chunk;
+use super::payload::{Change, Chunk};
 use super::response::{Events, Response};
 use super::{Options, REVISIONS_PER_RESPONSE, STREAM_SHARE_BYTES};
 use parking_lot::Mutex;
@@ -61,6 +63,10 @@ struct State {
     /// watcher that gets them. The other watchers get them soon after, so the memory that is not charged stays below
     /// what may be queued anyway.
     charged: (Weak<Chunk>, bool),
+    /// Queued events whose previous pairs have to be read. Weak, because they may be taken back.
+    lacking_prevs: VecDeque<Weak<Change>>,
+    /// A job for those pairs is queued or running.
+    are_prevs_claimed: bool,
     /// Responses before this sequence number take no more events.
     barrier: u64,
     /// Requests without a response, and responses that the client has not read.
@@ -246,7 +252,8 @@ impl Outbox {
         if state.closed {
             return Ok(QueuePosition::default());
         }
-        let bytes = if state.has_charged(chunk, with_prev) {
+        let is_shared = state.has_charged(chunk, with_prev);
+        let bytes = if is_shared {
             SHARED_BYTES
         } else {
             chunk.bytes(with_prev)
@@ -259,7 +266,9 @@ impl Outbox {
         }
         let wire_bytes = chunk.wire_bytes(with_prev);
         let events = chunk.changes.len();
-        if join.0 >= state.front.max(state.barrier) {
+        // Such events join no response, or a steady flow of them would keep it from being sent.
+        let lacks_prevs = with_prev && chunk.lacks_prevs();
+        if !lacks_prevs && join.0 >= state.front.max(state.barrier) {
             let at = usize::try_from(join.0 - state.front).unwrap_or(usize::MAX);
             if let Some(queued) = state.queue.get_mut(at)
                 && queued.wire_bytes + wire_bytes <= self.response_bytes
@@ -282,6 +291,10 @@ impl Outbox {
             return Err(Full);
         }
         state.charge(chunk, with_prev);
+        if lacks_prevs && !is_shared {
+            let lacking = chunk.changes.iter().filter(|change| change.lacks_prev());
+            state.lacking_prevs.extend(lacking.map(Arc::downgrade));
+        }
         let response = Response {
             watch_id,
             revision: header,
@@ -296,6 +309,36 @@ impl Outbox {
             ..Queued::new(response)
         };
         Ok(self.push(state, queued))
+    }
+
+    /// True if previous pairs have to be read, and no job does that. The caller must then queue one.
+    pub(super) fn claim_prevs(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_due = !state.lacking_prevs.is_empty() && !state.are_prevs_claimed;
+        state.are_prevs_claimed |= is_due;
+        is_due
+    }
+
+    /// Up to `count_max` of the oldest events that lack their previous pair.
+    pub(super) fn lacking_prevs(&self, count_max: usize) -> Vec<Arc<Change>> {
+        let state = self.state.lock();
+        let oldest = state.lacking_prevs.iter().take(count_max);
+        let mut changes: Vec<_> = oldest.filter_map(Weak::upgrade).collect();
+        // Watchers of overlapping ranges queue the same event.
+        changes.sort_by_key(|change| (change.revision(), Arc::as_ptr(change)));
+        changes.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        changes
+    }
+
+    /// Ends a job, and forgets the oldest events that lack nothing any more.
+    pub(super) fn release_prevs(&self) {
+        let mut state = self.state.lock();
+        let is_done = |change: &mut Weak<Change>| change.upgrade().is_none_or(|change| !change.lacks_prev());
+        while state.lacking_prevs.pop_front_if(is_done).is_some() {}
+        if state.lacking_prevs.is_empty() {
+            state.lacking_prevs.shrink_to(64);
+        }
+        state.are_prevs_claimed = false;
     }
 
     /// Whether it is worth reading events for this stream. If not, the outbox reports when it is.
@@ -318,13 +361,13 @@ impl Outbox {
     }
 
     fn pop_locked(&self, state: &mut State) -> Popped {
-        let Some(queued) = state.queue.pop_front() else {
+        let Some(queued) = state.queue.pop_front_if(|queued| !queued.response.events.lacks_prevs()) else {
             if state.ended {
                 return Popped::Ended;
             }
             // With an empty queue, `stalled` is set only after events were taken back. The client reads again, so fetch
             // them.
-            let drained = state.stalled.take().is_some();
+            let drained = state.queue.is_empty() && state.stalled.take().is_some();
             return Popped::Empty { drained };
         };
         state.front += 1;
@@ -370,7 +413,7 @@ impl Outbox {
     /// Wakes the stream's task if it waits for responses and there are any.
     pub(super) fn wake(&self) {
         let mut state = self.state.lock();
-        if state.queue.is_empty() && !state.ended {
+        if (state.queue.is_empty() || state.waits_for_prevs()) && !state.ended {
             return;
         }
         let reader = state.reader.take();
@@ -378,12 +421,13 @@ impl Outbox {
         reader.inspect(Waker::wake_by_ref);
     }
 
-    /// Whether a response that was queued at the last call is still queued.
+    /// Whether a response that was queued at the last call is still queued. A stream that waits for previous pairs is
+    /// not slow, because it would have to read them all again.
     pub(super) fn is_slow(&self) -> bool {
         let mut state = self.state.lock();
         let end = state.front + state.queue.len() as u64;
         let checked_at = std::mem::replace(&mut state.checked_at, end);
-        state.front < checked_at.min(end)
+        state.front < checked_at.min(end) && !state.waits_for_prevs()
     }
 
     /// Removes the queued events of all watchers for which `may` is true. Returns the revision from which each of them
@@ -427,10 +471,15 @@ impl Outbox {
         state.barrier = state.front + state.queue.len() as u64;
         state.charged = Default::default();
         state.stall(self.bytes_max / 2);
-        let requester = state.requester.take();
+        // The stream's task may wait for a response that is gone now.
+        let wakers = [state.requester.take(), state.reader.take()];
         drop(guard);
-        requester.inspect(Waker::wake_by_ref);
+        wakers.into_iter().flatten().for_each(Waker::wake);
         drop(dropped); // may free much memory, so after the lock is released
+        self.state
+            .lock()
+            .lacking_prevs
+            .retain(|change| change.strong_count() > 0);
         taken
     }
 
@@ -438,6 +487,7 @@ impl Outbox {
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
+        state.lacking_prevs.clear();
         let queue = std::mem::take(&mut state.queue);
         state.front += queue.len() as u64;
         let bytes = state.bytes;
@@ -462,6 +512,12 @@ impl Outbox {
 }
 
 impl State {
+    fn waits_for_prevs(&self) -> bool {
+        self.queue
+            .front()
+            .is_some_and(|queued| queued.response.events.lacks_prevs())
+    }
+
     fn has_charged(&self, chunk: &Arc<Chunk>, with_prev: bool) -> bool {
         let (charged, prev) = &self.charged;
         std::ptr::eq(charged.as_ptr(), Arc::as_ptr(chunk)) && *prev == with_prev

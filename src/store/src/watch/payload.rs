@@ -1,6 +1,6 @@
 //! Events on their way to watchers: encoded once and shared by all of them.
 
-use super::history::{History, HistoryError};
+use super::history::{History, HistoryError, Peeked};
 use crate::event::{Event, EventKind};
 use bytes::Bytes;
 use prost::encoding::message;
@@ -24,6 +24,8 @@ pub(super) struct Change {
     revision: Revision,
     /// The pair that the event replaced. It is read once, if a watcher wants it.
     prev: OnceLock<Option<Box<mvccpb::KeyValue>>>,
+    /// The length of that pair's value, if the event is queued before the pair is read.
+    stored_prev_len: OnceLock<u32>,
     plain: OnceLock<Bytes>,
     with_prev: OnceLock<Bytes>,
 }
@@ -34,6 +36,7 @@ impl Change {
             event,
             revision,
             prev: OnceLock::new(),
+            stored_prev_len: OnceLock::new(),
             plain: OnceLock::new(),
             with_prev: OnceLock::new(),
         })
@@ -53,6 +56,16 @@ impl Change {
 
     fn prev(&self) -> Option<&mvccpb::KeyValue> {
         self.prev.get().and_then(|pair| pair.as_deref())
+    }
+
+    /// Whether the previous pair has yet to be looked up.
+    pub(super) fn lacks_prev(&self) -> bool {
+        self.event.prev.is_some() && self.prev.get().is_none()
+    }
+
+    fn set_prev(&self, pair: Option<mvccpb::KeyValue>) {
+        // Another thread may have set it first, to an equal pair.
+        let _ = self.prev.set(pair.map(Box::new));
     }
 
     pub(super) fn to_message(&self, with_prev: bool) -> mvccpb::Event {
@@ -118,28 +131,43 @@ impl Change {
 
 /// Reads the previous pairs of these changes, unless they are known already.
 pub(super) fn load_prevs(changes: &[Arc<Change>], history: &dyn History) -> Result<(), HistoryError> {
-    let missing: Vec<&Change> = changes
-        .iter()
-        .map(Arc::as_ref)
-        .filter(|change| change.prev.get().is_none())
-        .collect();
-    let wanted: Vec<(&[u8], Revision)> = missing
-        .iter()
-        .filter_map(|change| Some((change.key(), change.event.prev?)))
-        .collect();
-    let pairs = if wanted.is_empty() {
-        Vec::new()
-    } else {
-        history.pairs_at(&wanted)?
-    };
+    let (lacking, wanted) = lacking_prevs(changes);
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let pairs = history.pairs_at(&wanted)?;
     debug_assert_eq!(pairs.len(), wanted.len());
-    let mut pairs = pairs.into_iter();
-    for change in missing {
-        let pair = change.event.prev.and_then(|_| pairs.next().flatten());
-        // Another thread may have set it first, to an equal pair.
-        let _ = change.prev.set(pair.map(Box::new));
+    for (change, pair) in lacking.into_iter().zip(pairs) {
+        change.set_prev(pair);
     }
     Ok(())
+}
+
+/// Takes the previous pairs that are in memory, and the lengths of the others.
+pub(super) fn peek_prevs(changes: &[Arc<Change>], history: &dyn History) {
+    let (lacking, wanted) = lacking_prevs(changes);
+    if wanted.is_empty() {
+        return;
+    }
+    for (change, peeked) in lacking.into_iter().zip(history.peek_pairs(&wanted)) {
+        match peeked {
+            Peeked::Known(pair) => change.set_prev(pair),
+            Peeked::Stored { value_len } => {
+                let _ = change.stored_prev_len.set(u32::try_from(value_len).unwrap_or(u32::MAX));
+            }
+        }
+    }
+}
+
+/// A key, and the revision that has written the pair.
+type PairId<'c> = (&'c [u8], Revision);
+
+fn lacking_prevs(changes: &[Arc<Change>]) -> (Vec<&Change>, Vec<PairId<'_>>) {
+    changes
+        .iter()
+        .filter(|change| change.lacks_prev())
+        .filter_map(|change| Some((change.as_ref(), (change.key(), change.event.prev?))))
+        .unzip()
 }
 
 /// Events of whole transactions, in order, which are shared by all watchers that want the same ones. Never empty.
@@ -153,10 +181,12 @@ pub(super) struct Chunk {
     /// Bytes of keys and values of the previous pairs.
     prev_len: usize,
     prevs: usize,
+    /// Some previous pairs were not read yet when the chunk was made.
+    lacked_prevs: bool,
 }
 
 impl Chunk {
-    /// `None` if there are no events. Previous pairs must have been read before, if a watcher wants them.
+    /// `None` if there are no events. If a watcher wants previous pairs, they must have been read or peeked before.
     pub(super) fn new(changes: Vec<Arc<Change>>) -> Option<Self> {
         let mut last = changes.first()?.revision();
         let mut chunk = Self {
@@ -165,18 +195,29 @@ impl Chunk {
             len: 0,
             prev_len: 0,
             prevs: 0,
+            lacked_prevs: false,
         };
         for change in &chunk.changes {
             debug_assert!(change.revision() >= last, "events out of order");
             chunk.revisions += usize::from(change.revision() > last);
             last = change.revision();
             chunk.len += change.len();
-            if let Some(prev) = change.prev() {
-                chunk.prev_len += prev.key.len() + prev.value.len();
+            chunk.lacked_prevs |= change.lacks_prev();
+            let prev_value_len = match change.prev.get() {
+                Some(prev) => prev.as_ref().map(|prev| prev.value.len()),
+                None => change.stored_prev_len.get().map(|len| *len as usize),
+            };
+            if let Some(value_len) = prev_value_len {
+                chunk.prev_len += change.key().len() + value_len;
                 chunk.prevs += 1;
             }
         }
         Some(chunk)
+    }
+
+    pub(super) fn lacks_prevs(&self) -> bool {
+        // From the end, because they are read from the front.
+        self.lacked_prevs && self.changes.iter().rev().any(|change| change.lacks_prev())
     }
 
     pub(super) fn first(&self) -> Revision {

@@ -65,6 +65,11 @@ impl Events {
         self.first.iter().chain(&self.more).flat_map(|chunk| &chunk.changes)
     }
 
+    /// Only the first chunk can lack them, because such a chunk joins no other.
+    pub(super) fn lacks_prevs(&self) -> bool {
+        self.with_prev && self.first.as_ref().is_some_and(|chunk| chunk.lacks_prevs())
+    }
+
     /// `None` if there are no events.
     pub(super) fn first_revision(&self) -> Option<Revision> {
         self.first.as_ref().map(|chunk| chunk.first())

@@ -4,6 +4,7 @@ mod behaviour;
 mod catch_up;
 mod model;
 mod permissions;
+mod prevs;
 mod progress;
 mod slow;
 mod threads;

@@ -62,6 +62,7 @@ impl Dispatcher {
                     }
                 }
             }
+            Request::PrevsFailed(stream) => self.reread_with_prevs(stream),
             Request::Close(stream) => self.close(stream),
         }
     }

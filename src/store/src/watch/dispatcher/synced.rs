@@ -1,9 +1,9 @@
 //! Live batches. Each event is matched once, and each watcher gets at most one delivery per turn.
 
+use super::super::Options;
 use super::super::inbox::size;
 use super::super::index::GroupId;
-use super::super::payload::{Change, Chunk, load_prevs};
-use super::super::{HistoryError, Options};
+use super::super::payload::{Change, Chunk, peek_prevs};
 use super::{Dispatcher, State};
 use crate::event::EventBatch;
 use crate::planted;
@@ -50,13 +50,12 @@ impl Dispatcher {
     }
 
     fn deliver_live(&mut self, members: &[u32], changes: Vec<Arc<Change>>, want_prev: bool) {
-        let prev = if want_prev { self.load_prev(&changes) } else { Ok(()) };
+        if want_prev {
+            peek_prevs(&changes, self.history.as_ref());
+        }
         let Some(chunk) = Chunk::new(changes).map(Arc::new) else {
             return;
         };
-        if let Err(error) = &prev {
-            self.report(error);
-        }
         for &at in members {
             let Some(watcher) = self.watchers.get_mut(at) else {
                 continue;
@@ -64,27 +63,18 @@ impl Dispatcher {
             if watcher.state != State::Synced {
                 continue;
             }
-            let prev_missing = watcher.with_prev && prev.is_err();
-            let full = !prev_missing && self.deliver(at, &chunk, None).is_err();
+            let full = self.deliver(at, &chunk, None).is_err();
             let Some(watcher) = self.watchers.get_mut(at) else {
                 continue;
             };
-            if !full && !prev_missing {
+            if !full {
                 watcher.next = watcher.next.max(chunk.last().next());
                 continue;
             }
             // The watcher continues from history at this chunk. It has got everything before.
             watcher.next = watcher.next.max(chunk.first());
-            if full {
-                self.park(at);
-            } else {
-                self.queue_later(at);
-            }
+            self.park(at);
         }
-    }
-
-    pub(super) fn load_prev(&self, changes: &[Arc<Change>]) -> Result<(), HistoryError> {
-        load_prevs(changes, self.history.as_ref())
     }
 
     /// The dispatcher will not get the batches up to `revision`. Watchers that need them read history.

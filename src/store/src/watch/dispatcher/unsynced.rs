@@ -5,11 +5,12 @@
 
 use super::super::catch_up::{Job, Reply, Scope, Slice};
 use super::super::history::HistoryError;
+use super::super::inbox::StreamId;
 use super::super::index::GroupId;
 use super::super::outbox::QueuePosition;
-use super::super::payload::Chunk;
+use super::super::payload::{Chunk, peek_prevs};
 use super::super::slots::Ticket;
-use super::{Dispatcher, State};
+use super::{Dispatcher, State, Watcher};
 use crate::planted;
 use quorate_types::{KeyRange, Revision};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -213,11 +214,8 @@ impl Dispatcher {
         let Some((changes, through)) = read else {
             return self.retry_later(members);
         };
-        if cohort.with_prev
-            && let Err(error) = self.load_prev(&changes)
-        {
-            self.report(&error);
-            return self.retry_later(members);
+        if cohort.with_prev {
+            peek_prevs(&changes, self.history.as_ref());
         }
         let chunk = Chunk::new(changes).map(Arc::new);
         for ticket in members {
@@ -320,31 +318,45 @@ impl Dispatcher {
                 continue;
             };
             // Check every stream, because `is_slow` compares with the previous call.
-            if !stream.outbox.is_slow() || !over {
-                continue;
+            if stream.outbox.is_slow() && over {
+                self.take_back(id as StreamId, |_| true);
             }
-            // Leave out watchers in state `Reading`. The reply would advance them past the events taken back here.
-            let watcher = |id| {
-                let at = stream.ids.get(&id).copied().flatten()?;
-                self.watchers
-                    .get(at)
-                    .filter(|watcher| watcher.state != State::Reading)?;
-                Some(at)
+        }
+    }
+
+    /// Previous pairs could not be read. Their watchers go on from history, where they hold up no other response.
+    pub(super) fn reread_with_prevs(&mut self, stream: StreamId) {
+        // Events from recent batches would be queued without their pairs again.
+        self.recent.clear();
+        self.take_back(stream, |watcher| watcher.with_prev);
+        // For the events that can't be taken back.
+        self.prev_retries.push(stream);
+    }
+
+    /// Parks the chosen watchers of a stream before their queued events.
+    fn take_back(&mut self, id: StreamId, is_chosen: impl Fn(&Watcher) -> bool) {
+        let Some(Some(stream)) = self.streams.get(id as usize) else {
+            return;
+        };
+        // Leave out watchers in state `Reading`. The reply would advance them past the events taken back here.
+        let watcher = |id| {
+            let at = stream.ids.get(&id).copied().flatten()?;
+            let watcher = self.watchers.get(at)?;
+            (watcher.state != State::Reading && is_chosen(watcher)).then_some(at)
+        };
+        let taken = stream.outbox.take_back(|id| watcher(id).is_some());
+        let taken: Vec<_> = taken
+            .into_iter()
+            .filter_map(|(id, first)| Some((watcher(id)?, first)))
+            .collect();
+        for (at, first) in taken {
+            let Some(watcher) = self.watchers.get_mut(at) else {
+                continue;
             };
-            let taken = stream.outbox.take_back(|id| watcher(id).is_some());
-            let taken: Vec<_> = taken
-                .into_iter()
-                .filter_map(|(id, first)| Some((watcher(id)?, first)))
-                .collect();
-            for (at, first) in taken {
-                let Some(watcher) = self.watchers.get_mut(at) else {
-                    continue;
-                };
-                watcher.next = watcher.next.min(first);
-                watcher.last_position = QueuePosition::default();
-                if watcher.state != State::Parked {
-                    self.park(at);
-                }
+            watcher.next = watcher.next.min(first);
+            watcher.last_position = QueuePosition::default();
+            if watcher.state != State::Parked {
+                self.park(at);
             }
         }
     }

@@ -31,6 +31,8 @@ enum Step {
     /// Compacts up to this many revisions before the newest.
     Compact(u8),
     FailReads(u8),
+    /// Whether previous pairs are in memory from now on.
+    SetWarm(bool),
     Create {
         stream: usize,
         id: i64,
@@ -99,6 +101,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(writes, compacted)| Step::Install { writes, compacted }),
         1 => (0..10u8).prop_map(Step::Compact),
         1 => (1..3u8).prop_map(Step::FailReads),
+        2 => any::<bool>().prop_map(Step::SetWarm),
         6 => (stream.clone(), id.clone(), spec).prop_map(|(stream, id, spec)| Step::Create { stream, id, spec }),
         2 => (stream.clone(), id).prop_map(|(stream, id)| Step::Cancel { stream, id }),
         2 => stream.clone().prop_map(|stream| Step::Progress { stream }),
@@ -214,6 +217,7 @@ impl Model {
             }
             Step::Compact(before) => self.compact(i64::from(before)),
             Step::FailReads(times) => self.world.past.fail(usize::from(times)),
+            Step::SetWarm(is_warm) => self.world.past.set_warm(is_warm),
             Step::Create { stream, id, spec } => self.clients[stream].create(id, spec, now),
             Step::Cancel { stream, id } => self.clients[stream].cancel(id),
             Step::Progress { stream } => {

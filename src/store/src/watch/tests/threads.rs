@@ -76,7 +76,7 @@ fn the_last_handle_stops_the_threads() {
     let hub = Hub::start(past.clone(), Options::default()).unwrap();
     let stream = hub.stream();
     drop(hub.clone());
-    assert_eq!(Arc::strong_count(&past), 3, "dispatcher and reader hold the store");
+    assert_eq!(Arc::strong_count(&past), 4, "dispatcher and readers hold the store");
     drop(hub);
     assert_eq!(Arc::strong_count(&past), 1);
     drop(stream);

@@ -1,6 +1,8 @@
 //! An in-memory store that keeps everything, and helpers that collect what a client receives.
 
-use super::super::{Header, History, HistoryError, Hub, Options, Replay, Response, Segments, Stepper, WatchStream};
+use super::super::{
+    Header, History, HistoryError, Hub, Options, Peeked, Replay, Response, Segments, Stepper, WatchStream,
+};
 use crate::command::{AUTH_KNOWN, Principal};
 use crate::event::{Event, EventBatch, EventKind};
 use crate::tables::Tables;
@@ -57,6 +59,8 @@ struct State {
     reads: usize,
     pair_reads: usize,
     pair_calls: usize,
+    /// Whether previous pairs are in memory.
+    is_warm: bool,
     /// Users and roles.
     tables: Tables,
 }
@@ -75,6 +79,7 @@ impl FakeHistory {
                 reads: 0,
                 pair_reads: 0,
                 pair_calls: 0,
+                is_warm: false,
                 tables: Tables::default(),
             }),
         })
@@ -147,6 +152,10 @@ impl FakeHistory {
 
     pub fn fail(&self, times: usize) {
         self.state.lock().failures = times;
+    }
+
+    pub fn set_warm(&self, is_warm: bool) {
+        self.state.lock().is_warm = is_warm;
     }
 
     pub fn scan_max(&self, revisions: i64) {
@@ -276,6 +285,18 @@ impl History for FakeHistory {
             (*replaced > state.compacted).then(|| pair.clone())
         };
         Ok(wanted.iter().map(pair).collect())
+    }
+
+    fn peek_pairs(&self, wanted: &[(&[u8], Revision)]) -> Vec<Peeked> {
+        let state = self.state.lock();
+        let peek = |(key, at): &(&[u8], Revision)| match &state.pairs[&(Bytes::copy_from_slice(key), at.0)] {
+            (_, replaced) if *replaced <= state.compacted => Peeked::Known(None),
+            (pair, _) if state.is_warm => Peeked::Known(Some(pair.clone())),
+            (pair, _) => Peeked::Stored {
+                value_len: pair.value.len(),
+            },
+        };
+        wanted.iter().map(peek).collect()
     }
 
     fn reader(&self, principal: &Principal) -> Reader {
