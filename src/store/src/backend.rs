@@ -35,6 +35,7 @@ mod snapshot_export;
 mod snapshot_format;
 mod snapshot_import;
 mod synced_log;
+mod values;
 mod view;
 
 use std::path::Path;
@@ -58,7 +59,7 @@ pub(crate) use self::defragment::Adopt;
 use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};
 use self::disk::{Disk, FileLocation, Location, WaitingDisk};
 pub use self::error::Error;
-pub use self::format::{FORMAT, MetaRow};
+pub use self::format::{Format, MetaRow};
 pub(crate) use self::format::{decode_meta, put_varint, take_varint};
 pub use self::observer::{CommitStats, CompactionSlice, Observer};
 pub use self::options::Options;
@@ -69,6 +70,7 @@ pub(crate) use self::snapshot_export::{Image, Pieces};
 pub(crate) use self::snapshot_format::StreamRow;
 pub(crate) use self::snapshot_import::{Import, OnRows};
 pub use self::synced_log::SyncedLog;
+use self::values::Cutter;
 use self::view::InUse;
 pub use self::view::View;
 use crate::simulation_hooks::OnWork;
@@ -199,7 +201,8 @@ impl Backend {
             applied_before,
             revision,
             compacted,
-            in_use,
+            size,
+            placement,
             bound: _,
             installed,
         } = metadata;
@@ -209,19 +212,21 @@ impl Backend {
             control: Mutex::new(Control {
                 applied,
                 applied_before,
+                format: placement.format(),
                 ..Control::default()
             }),
             work: Condvar::new(),
             on_work,
             progress: Condvar::new(),
             current: ArcSwapOption::empty(),
-            in_use: AtomicU64::new(in_use),
+            in_use: AtomicU64::new(size.in_use),
             queued: AtomicU64::new(0),
         });
         let committer = Committer {
             db,
             in_use: Arc::new(InUse),
             metadata,
+            cutter: Cutter::default(),
             shared: shared.clone(),
             options: options.clone(),
             replaced: Vec::new(),
@@ -322,7 +327,13 @@ impl Backend {
 
     fn copy(&self, disk: Arc<dyn Disk>, check_cancelled: CheckCancelled<'_>) -> Result<DefragmentCopy, Error> {
         check_cancelled()?;
-        let mut copy = DefragmentCopy::of(&self.shared.image()?, disk, &self.options, check_cancelled)?;
+        let mut copy = DefragmentCopy::of(
+            &self.shared.image()?,
+            disk,
+            self.wanted_format(),
+            &self.options,
+            check_cancelled,
+        )?;
         for _ in 0..COPY_ROUNDS_MAX {
             let touched = self.shared.control.lock().touched.replace(Touched::default());
             let bytes = copy.follow(&self.shared.image()?, touched.unwrap_or_default(), check_cancelled)?;
@@ -359,6 +370,21 @@ impl Backend {
                 }
             }
         }
+    }
+
+    /// Chooses the format for what is written from now on. Until then, that is the format of the file. The next commit
+    /// raises the file's format in place. Only a new file lowers it, as from a defragmentation.
+    pub fn set_format(&self, format: Format) {
+        self.shared.control.lock().format = format;
+    }
+
+    pub(crate) fn wanted_format(&self) -> Format {
+        self.shared.control.lock().format
+    }
+
+    /// The format of the file, as of the last commit.
+    pub fn format(&self) -> Result<Format, Error> {
+        Ok(self.image()?.metadata().placement.format())
     }
 
     /// Lets the backend commit the entries that the log has synced.
@@ -578,7 +604,7 @@ impl Backend {
 
     pub fn sizes(&self) -> Sizes {
         let (needed, total_bytes) = self.shared.current.load().as_ref().map_or((0, 0), |published| {
-            (published.tables.metadata.in_use, published.allocated)
+            (published.tables.metadata.size.in_use, published.allocated)
         });
         Sizes {
             in_use_bytes: (size::EMPTY + needed).min(total_bytes),

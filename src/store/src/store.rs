@@ -27,7 +27,7 @@ use quorate_types::proto::quorate::Standby;
 use quorate_types::proto::quorate::peer::NewestBatch;
 use quorate_types::{ClusterId, LeaseId, Lineage, MemberId, Revision};
 
-use crate::backend::{self, Applied, Durable, Sizes, SyncedLog};
+use crate::backend::{self, Applied, Durable, Format, Sizes, SyncedLog};
 use crate::command::{Principal, STANDBYS_KNOWN};
 use crate::error::Error;
 use crate::state::hash_kv::HashKv;
@@ -278,6 +278,17 @@ impl Store {
 
     pub fn sizes(&self) -> Sizes {
         self.root.current.load().backend.sizes()
+    }
+
+    /// Chooses the format of the file, see [`backend::Backend::set_format`]. A snapshot that is being received keeps the
+    /// format that was chosen when it began, and installing it ends this choice.
+    pub fn set_format(&self, format: Format) {
+        self.root.current.load().backend.set_format(format);
+    }
+
+    /// The format that the file has now.
+    pub fn format(&self) -> Result<Format, Error> {
+        Ok(self.root.current.load().backend.format()?)
     }
 
     /// The disk is short of space. The caller should refuse requests that make the store grow.

@@ -26,6 +26,14 @@ impl Rng {
         self.next() % end
     }
 
+    /// Bytes that do not compress.
+    pub fn bytes(&mut self, len: usize) -> Vec<u8> {
+        let words = std::iter::repeat_with(|| self.next().to_le_bytes());
+        let mut bytes = words.take(len.div_ceil(8)).collect::<Vec<_>>().into_flattened();
+        bytes.truncate(len);
+        bytes
+    }
+
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }

@@ -13,6 +13,7 @@ use super::database::{self, CommitMetadata};
 use super::defragment::{DefragmentCopy, Handover};
 use super::error::Error;
 use super::shared::{Control, Queued, Role, Shared, Stop};
+use super::values::Cutter;
 use super::view::{InUse, Published};
 use super::{CommitStats, Options};
 use crate::planted;
@@ -22,6 +23,7 @@ pub(super) struct Committer {
     pub db: Database,
     pub in_use: Arc<InUse>,
     pub metadata: CommitMetadata,
+    pub cutter: Cutter,
     pub shared: Arc<Shared>,
     pub options: Options,
     /// Files that a defragmentation has replaced, and that had readers at that time.
@@ -198,7 +200,9 @@ impl Committer {
 
     fn commit(&mut self, batch: Vec<Queued>) -> Result<(), Error> {
         let started = Stopwatch::start(self.shared.on_work.as_ref());
-        let metadata = database::commit(&self.db, self.metadata, &batch)?;
+        let format = self.shared.control.lock().format;
+        database::raise_format(&self.shared.disk.load_full(), &mut self.metadata, format)?;
+        let metadata = database::commit(&self.db, self.metadata, &mut self.cutter, &batch)?;
         self.metadata = metadata;
         self.publish()?;
         let total = |part: fn(&Cost) -> usize| batch.iter().map(|change| part(&change.cost)).sum::<usize>();
@@ -219,7 +223,7 @@ impl Committer {
             self.shared
                 .queued
                 .fetch_sub(total(|cost| cost.added) as u64, Ordering::Relaxed);
-            control.in_use = metadata.in_use;
+            control.in_use = metadata.size.in_use;
             control.applied = metadata.applied;
             control.applied_before = metadata.applied_before;
         }
@@ -251,8 +255,8 @@ impl Committer {
             result_sender,
         } = handover;
         let (done, goes_on) = match self.complete(copy) {
-            Ok(copy) => {
-                let done = adopt().and_then(|()| self.replace_file(copy));
+            Ok((copy, metadata)) => {
+                let done = adopt().and_then(|()| self.replace_file(copy, metadata));
                 let goes_on = done.as_ref().inspect_err(|error| self.fail(error)).is_ok();
                 (done, goes_on)
             }
@@ -265,15 +269,16 @@ impl Committer {
 
     /// Copies what the last commits changed. No commit can follow before the copy is in use, because this runs on the
     /// committing thread.
-    fn complete(&self, mut copy: DefragmentCopy) -> Result<DefragmentCopy, Error> {
+    fn complete(&self, mut copy: DefragmentCopy) -> Result<(DefragmentCopy, CommitMetadata), Error> {
         let touched = self.shared.control.lock().touched.take().unwrap_or_default();
         copy.follow(&self.shared.image()?, touched, &|| Ok(()))?;
-        copy.is_of(&self.metadata)?;
-        Ok(copy)
+        let metadata = copy.checked_metadata(&self.metadata)?;
+        Ok((copy, metadata))
     }
 
-    fn replace_file(&mut self, copy: DefragmentCopy) -> Result<(), Error> {
+    fn replace_file(&mut self, copy: DefragmentCopy, metadata: CommitMetadata) -> Result<(), Error> {
         let DefragmentCopy { db, disk, .. } = copy;
+        self.metadata = metadata;
         let before = std::mem::replace(&mut self.db, db);
         let in_use = std::mem::replace(&mut self.in_use, Arc::new(InUse));
         self.replaced.push((in_use, before));
@@ -306,7 +311,7 @@ impl Committer {
             self.metadata,
             &self.shared,
         )?);
-        self.shared.in_use.store(self.metadata.in_use, Ordering::Relaxed);
+        self.shared.in_use.store(self.metadata.size.in_use, Ordering::Relaxed);
         self.shared.pending.track(self.metadata.bound, &view);
         self.shared.current.store(Some(view));
         Ok(())

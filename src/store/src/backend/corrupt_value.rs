@@ -2,12 +2,14 @@
 
 use std::path::Path;
 
-use redb::ReadableTable;
+use redb::ReadableDatabase;
 
 use super::change::RowId;
+use super::database::{self, Opened};
 use super::disk::{FileLocation, Location, WaitingDisk};
 use super::error::{Context, Error};
-use super::{database, format};
+use super::format;
+use super::values::{ValueTables, ValueWriter};
 
 const CACHE_BYTES: usize = 1 << 20;
 
@@ -17,24 +19,20 @@ pub fn corrupt_value(path: &Path, revision: i64) -> Result<bool, Error> {
     let Some(disk) = FileLocation::new(path).current()? else {
         return Ok(false);
     };
-    let db = database::open(WaitingDisk::new(disk, 0), CACHE_BYTES)?.db;
-    let write = database::begin(&db)?;
+    let Opened { db, metadata, .. } = database::open(WaitingDisk::new(disk, 0), CACHE_BYTES)?;
     let id = RowId { main: revision, sub: 0 };
-    {
-        let mut values = write.open_table(format::VALUES).during("open table values")?;
-        let stored = values.get(id).during("read a value")?;
-        let Some(mut value) = stored
-            .map(|stored| format::decode_value(id, stored.value()).map(<[u8]>::to_vec))
-            .transpose()?
-            .filter(|value| !value.is_empty())
-        else {
-            return Ok(false);
-        };
-        value[0] ^= 1;
-        let mut sealed = Vec::new();
-        format::encode_value(id, &value, &mut sealed);
-        values.insert(id, sealed.as_slice()).during("write a value")?;
-    }
+    let read = db.begin_read().during("begin a read of the backend")?;
+    let tables = ValueTables::open(&read, metadata.placement)?;
+    let copy = |sealed: &[u8]| format::decode_value(id, sealed).map(<[u8]>::to_vec);
+    let mut value = tables.reader(|_| {}).read(id, copy).unwrap_or_default();
+    let Some(first) = value.first_mut() else {
+        return Ok(false);
+    };
+    *first ^= 1;
+    let mut sealed = Vec::new();
+    format::encode_value(id, &value, &mut sealed);
+    let write = database::begin(&db)?;
+    ValueWriter::open(&write, metadata.placement)?.replace(id, &sealed)?;
     write.commit().during("commit to the backend")?;
     Ok(true)
 }

@@ -8,12 +8,13 @@ use std::rc::Rc;
 use redb::{Builder, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table};
 
 use super::change::{Applied, RowId, SystemTable};
-use super::disk::{Checksummed, WaitingDisk};
+use super::disk::{Checksummed, WaitingDisk, write_format};
 use super::error::{Context, Error};
-use super::format;
+use super::format::{self, Format};
 use super::shared::Queued;
 use super::size::Size;
 use super::snapshot_format::StreamRow;
+use super::values::{Cutter, Placement, ValueWriter, distance, remove_run};
 use crate::yielding::Yielding;
 
 /// The state as of the last commit.
@@ -24,8 +25,9 @@ pub(crate) struct CommitMetadata {
     pub applied_before: Applied,
     pub revision: i64,
     pub compacted: i64,
-    /// Bytes that live rows and records need in the file, see [`Size`].
-    pub in_use: u64,
+    /// Bytes that live rows and records need in the file.
+    pub size: Size,
+    pub placement: Placement,
     /// The newest row.
     pub bound: RowId,
     /// If the file was created from another member's snapshot: the last entry in that snapshot. Zero otherwise.
@@ -48,6 +50,7 @@ pub(super) fn open(disk: WaitingDisk, cache_bytes: usize) -> Result<Opened, Erro
 pub(super) fn open_with(disk: WaitingDisk, cache_bytes: usize, check_all: bool) -> Result<Opened, Error> {
     let disk = Checksummed::open(disk)?;
     let new = disk.is_new();
+    let format = disk.format();
     let walked = Rc::new(Cell::new(false));
     let flag = walked.clone();
     let mut builder = Builder::new();
@@ -56,7 +59,7 @@ pub(super) fn open_with(disk: WaitingDisk, cache_bytes: usize, check_all: bool) 
         .set_check_integrity_on_open(check_all)
         .set_repair_callback(move |_| flag.set(true));
     let db = builder.create_with_backend(disk).during("open backend file")?;
-    let metadata = match read_metadata(&db)? {
+    let metadata = match read_metadata(&db, format)? {
         Some(metadata) => metadata,
         None if new => {
             initialize(&db)?;
@@ -77,7 +80,24 @@ pub(super) fn open_with(disk: WaitingDisk, cache_bytes: usize, check_all: bool) 
     })
 }
 
-fn read_metadata(db: &Database) -> Result<Option<CommitMetadata>, Error> {
+/// Creates a file of this format on an empty disk.
+pub(super) fn create(disk: WaitingDisk, cache_bytes: usize, format: Format) -> Result<Opened, Error> {
+    let mut opened = open(disk.clone(), cache_bytes)?;
+    raise_format(&disk, &mut opened.metadata, format)?;
+    Ok(opened)
+}
+
+/// Makes later commits write this format, unless the file has a higher one. The superblock is changed first, so that no
+/// older release opens a file with values that it can't find.
+pub(super) fn raise_format(disk: &WaitingDisk, metadata: &mut CommitMetadata, format: Format) -> Result<(), Error> {
+    if metadata.placement.format() < format {
+        write_format(disk, format)?;
+        metadata.placement = Placement::PiecesAfter(metadata.bound);
+    }
+    Ok(())
+}
+
+fn read_metadata(db: &Database, format: Format) -> Result<Option<CommitMetadata>, Error> {
     let read = db.begin_read().during("begin a read of the backend")?;
     let system = match read.open_table(format::SYSTEM) {
         Ok(system) => system,
@@ -107,12 +127,24 @@ fn read_metadata(db: &Database) -> Result<Option<CommitMetadata>, Error> {
         counted if counted == number(format::COUNTED_RECORD)? => counted,
         _ => count(&meta, &system)?.in_use,
     };
+    let placement = match format {
+        Format::WholeValues => Placement::AllWhole,
+        Format::Pieces => {
+            let whole = read.open_table(format::VALUES).during("open table values")?;
+            let last_whole = whole.last().during("find the newest whole value")?;
+            Placement::PiecesAfter(last_whole.map_or(RowId::ZERO, |(id, _)| id.value()))
+        }
+    };
+    // Missing until the first commit of format 2.
+    let plain_in_use = record(format::PLAIN_IN_USE_RECORD)?;
+    let plain_in_use = plain_in_use.map_or(Ok(in_use), |bytes| le(format::PLAIN_IN_USE_RECORD, &bytes))?;
     Ok(Some(CommitMetadata {
         applied: position(format::APPLIED_RECORD)?,
         applied_before: position(format::APPLIED_BEFORE_RECORD)?,
         revision: number(format::REVISION_RECORD)? as i64,
         compacted: number(format::COMPACTED_RECORD)? as i64,
-        in_use,
+        size: Size { in_use, plain_in_use },
+        placement,
         bound: last.map_or(RowId::ZERO, |(id, _)| id.value()),
         installed: position(format::INSTALLED_RECORD)?,
     }))
@@ -179,7 +211,12 @@ fn initialize(db: &Database) -> Result<(), Error> {
 }
 
 /// Writes the batch as one durable transaction, rows in ascending order. After an error none of it is in the file.
-pub(super) fn commit(db: &Database, before: CommitMetadata, batch: &[Queued]) -> Result<CommitMetadata, Error> {
+pub(super) fn commit(
+    db: &Database,
+    before: CommitMetadata,
+    cutter: &mut Cutter,
+    batch: &[Queued],
+) -> Result<CommitMetadata, Error> {
     let Some(last) = batch.last() else { return Ok(before) };
     let write = begin(db)?;
     let mut removed: Vec<RowId> = batch.iter().flat_map(|change| change.removed.iter().copied()).collect();
@@ -187,12 +224,12 @@ pub(super) fn commit(db: &Database, before: CommitMetadata, batch: &[Queued]) ->
     removed.dedup();
     // Rows that were added and removed within the batch are never written.
     let never_written = removed.split_off(removed.partition_point(|id| *id <= before.bound));
-    let mut size = Size { in_use: before.in_use };
+    let mut size = before.size;
     let mut bound = before.bound;
     let metadata;
     {
         let mut meta = write.open_table(format::META).during("open table meta")?;
-        let mut values = write.open_table(format::VALUES).during("open table values")?;
+        let mut values = ValueWriter::open(&write, before.placement)?;
         let mut encoded = Vec::new();
         let rows = || {
             batch
@@ -211,15 +248,13 @@ pub(super) fn commit(db: &Database, before: CommitMetadata, batch: &[Queued]) ->
             size.add_row(encoded.len());
         }
         end.close().during("write table meta")?;
-        let mut end = values
-            .upper_bound_mut(Bound::<RowId>::Unbounded)
-            .during("write table values")?;
-        for row in live().filter(|row| !row.tombstone) {
-            format::encode_value(row.id, &row.value, &mut encoded);
-            end.insert_before(row.id, &encoded[..]).during("write table values")?;
-            size.add_row(encoded.len());
-        }
-        end.close().during("write table values")?;
+        values.append(cutter, &mut size, |append| {
+            for row in live().filter(|row| !row.tombstone) {
+                format::encode_value(row.id, &row.value, &mut encoded);
+                append(row.id, &encoded)?;
+            }
+            Ok(())
+        })?;
         if let Some(row) = rows().last() {
             bound = row.id;
         }
@@ -231,7 +266,8 @@ pub(super) fn commit(db: &Database, before: CommitMetadata, batch: &[Queued]) ->
             applied_before: before.applied,
             revision: last.revision,
             compacted: last.compacted,
-            in_use: size.in_use,
+            size,
+            placement: before.placement,
             bound,
             installed: before.installed,
         };
@@ -241,45 +277,58 @@ pub(super) fn commit(db: &Database, before: CommitMetadata, batch: &[Queued]) ->
     Ok(metadata)
 }
 
-/// Appends rows in their stored form. They must ascend and be newer than all rows in the file.
-pub(super) fn append_rows(
-    write: &redb::WriteTransaction,
-    rows: &[StreamRow],
-    yielding: &mut Yielding,
-) -> Result<(), Error> {
-    let mut meta = write.open_table(format::META).during("open table meta")?;
-    let mut values = write.open_table(format::VALUES).during("open table values")?;
-    let unbounded = Bound::<RowId>::Unbounded;
-    let mut end = meta.upper_bound_mut(unbounded).during("write table meta")?;
-    for row in rows {
-        end.insert_before(row.id, &row.meta[..]).during("write table meta")?;
-        yielding.pass(row.meta.len());
-    }
-    end.close().during("write table meta")?;
-    let mut end = values.upper_bound_mut(unbounded).during("write table values")?;
-    for row in rows {
-        if let Some(value) = &row.value {
-            end.insert_before(row.id, &value[..]).during("write table values")?;
-            yielding.pass(value.len());
-        }
-    }
-    end.close().during("write table values")
+/// The rows of a file that is filled from a snapshot or from another file.
+#[derive(Default)]
+pub(super) struct CopiedRows {
+    pub placement: Placement,
+    /// Counts the records too.
+    pub size: Size,
+    cutter: Cutter,
+    yielding: Yielding,
 }
 
-/// Removes rows, which must ascend. Rows that don't exist are skipped.
-pub(super) fn remove_rows(
-    write: &redb::WriteTransaction,
-    removed: &[RowId],
-    size: &mut Size,
-    yielding: &mut Yielding,
-) -> Result<(), Error> {
-    let mut meta = write.open_table(format::META).during("open table meta")?;
-    let mut values = write.open_table(format::VALUES).during("open table values")?;
-    for part in removed.chunks(REMOVED_AT_ONCE) {
-        remove_from(&mut meta, &mut values, part, size)?;
-        yielding.pass(part.len() << 10);
+impl CopiedRows {
+    pub fn new(placement: Placement) -> Self {
+        Self {
+            placement,
+            ..Self::default()
+        }
     }
-    Ok(())
+
+    /// The rows must ascend and be newer than all rows in the file.
+    pub fn append(&mut self, write: &redb::WriteTransaction, rows: &[StreamRow]) -> Result<(), Error> {
+        let mut meta = write.open_table(format::META).during("open table meta")?;
+        let mut end = meta
+            .upper_bound_mut(Bound::<RowId>::Unbounded)
+            .during("write table meta")?;
+        for row in rows {
+            end.insert_before(row.id, &row.meta[..]).during("write table meta")?;
+            self.size.add_row(row.meta.len());
+            self.yielding.pass(row.meta.len());
+        }
+        end.close().during("write table meta")?;
+        let mut values = ValueWriter::open(write, self.placement)?;
+        values.append(&mut self.cutter, &mut self.size, |append| {
+            for row in rows {
+                if let Some(value) = &row.value {
+                    append(row.id, value)?;
+                    self.yielding.pass(value.len());
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The rows must ascend. Rows that don't exist are skipped.
+    pub fn remove(&mut self, write: &redb::WriteTransaction, removed: &[RowId]) -> Result<(), Error> {
+        let mut meta = write.open_table(format::META).during("open table meta")?;
+        let mut values = ValueWriter::open(write, self.placement)?;
+        for part in removed.chunks(REMOVED_AT_ONCE) {
+            remove_from(&mut meta, &mut values, part, &mut self.size)?;
+            self.yielding.pass(part.len() << 10);
+        }
+        Ok(())
+    }
 }
 
 /// Rows removed between two yields of the processor. They take some tens of microseconds.
@@ -287,7 +336,12 @@ const REMOVED_AT_ONCE: usize = 64;
 
 type Rows<'t> = Table<'t, RowId, &'static [u8]>;
 
-fn remove_from(meta: &mut Rows<'_>, values: &mut Rows<'_>, removed: &[RowId], size: &mut Size) -> Result<(), Error> {
+fn remove_from(
+    meta: &mut Rows<'_>,
+    values: &mut ValueWriter<'_>,
+    removed: &[RowId],
+    size: &mut Size,
+) -> Result<(), Error> {
     for run in removed.chunk_by(|a, b| distance(*a, *b) <= RUN_GAP_MAX) {
         let mut kept_bytes = 0;
         remove_run(meta, run, size, |id, stored| {
@@ -301,7 +355,7 @@ fn remove_from(meta: &mut Rows<'_>, values: &mut Rows<'_>, removed: &[RowId], si
             run.len()
         };
         for part in run.chunks(at_once) {
-            remove_run(values, part, size, |_, _| {})?;
+            values.remove(part, size)?;
         }
     }
     Ok(())
@@ -312,46 +366,6 @@ fn remove_from(meta: &mut Rows<'_>, values: &mut Rows<'_>, removed: &[RowId], si
 const RUN_GAP_MAX: i64 = 32;
 /// A search costs about as much as a walk over this many bytes.
 const SEARCH_BYTES: u64 = 8 << 10;
-
-/// About how many rows lie from `a` to `b`. Their positions within their transactions hint at the size of those between.
-fn distance(a: RowId, b: RowId) -> i64 {
-    match b.main - a.main {
-        0 => i64::from(b.sub - a.sub),
-        revisions => revisions.saturating_mul(i64::from(a.sub.max(b.sub)) + 1),
-    }
-}
-
-/// Removes the rows of one ascending run, and passes those between them to `kept`.
-fn remove_run(
-    table: &mut Rows<'_>,
-    run: &[RowId],
-    size: &mut Size,
-    mut kept: impl FnMut(RowId, &[u8]),
-) -> Result<(), Error> {
-    let (Some(first), Some(last)) = (run.first(), run.last()) else {
-        return Ok(());
-    };
-    if run.len() == 1 {
-        if let Some(old) = table.remove(first).during("remove compacted rows")? {
-            size.subtract_row(old.value().len());
-        }
-        return Ok(());
-    }
-    let mut left = run;
-    let goes = |id: RowId, stored: &[u8]| {
-        while left.first().is_some_and(|next| *next < id) {
-            left = &left[1..];
-        }
-        let goes = left.first() == Some(&id);
-        if goes {
-            size.subtract_row(stored.len());
-        } else {
-            kept(id, stored);
-        }
-        !goes
-    };
-    table.retain_in(*first..=*last, goes).during("remove compacted rows")
-}
 
 pub(super) type System<'t> = Table<'t, &'static [u8], &'static [u8]>;
 
@@ -413,8 +427,11 @@ pub(super) fn put_metadata(system: &mut System<'_>, metadata: &CommitMetadata) -
     put_position(system, format::APPLIED_BEFORE_RECORD, metadata.applied_before)?;
     put_number(system, format::REVISION_RECORD, metadata.revision as u64)?;
     put_number(system, format::COMPACTED_RECORD, metadata.compacted as u64)?;
-    put_number(system, format::IN_USE_RECORD, metadata.in_use)?;
-    put_number(system, format::COUNTED_RECORD, metadata.in_use)
+    if metadata.placement != Placement::AllWhole {
+        put_number(system, format::PLAIN_IN_USE_RECORD, metadata.size.plain_in_use)?;
+    }
+    put_number(system, format::IN_USE_RECORD, metadata.size.in_use)?;
+    put_number(system, format::COUNTED_RECORD, metadata.size.in_use)
 }
 
 fn put_number(system: &mut System<'_>, key: &[u8], number: u64) -> Result<(), Error> {
@@ -438,7 +455,7 @@ mod tests {
     use super::*;
     use crate::backend::change::{Cost, Row};
     use crate::backend::pending::Pending;
-    use crate::testing::MemDisk;
+    use crate::testing::{MemDisk, Rng};
 
     fn row(main: i64, len: usize) -> Row {
         Row {
@@ -469,7 +486,7 @@ mod tests {
             origin: None,
             cost: Cost::default(),
         };
-        let metadata = commit(&db, metadata, &[batch]).unwrap();
+        let metadata = commit(&db, metadata, &mut Cutter::default(), &[batch]).unwrap();
         let write = begin(&db).unwrap();
         let mut system = write.open_table(format::SYSTEM).unwrap();
         put_number(&mut system, format::IN_USE_RECORD, 75_000).unwrap();
@@ -482,16 +499,18 @@ mod tests {
     /// Compaction removes a few old versions from among many rows that stay, in single puts or in transactions.
     #[test]
     fn scattered_removals_do_not_read_the_values_between() {
-        for (puts, every) in [(1, 30), (64, 100)] {
+        let cases = [(1, 30), (64, 100)].map(|case| [(case, Format::WholeValues), (case, Format::Pieces)]);
+        for ((puts, every), format) in cases.into_iter().flatten() {
             let memory = Arc::new(MemDisk::default());
             let disk = WaitingDisk::new(memory.clone(), 0);
-            let Opened { db, metadata, .. } = open(disk, 64 << 10).unwrap();
+            let Opened { db, metadata, .. } = create(disk, 64 << 10, format).unwrap();
             let id = |at: u32| RowId {
                 main: i64::from(at / puts) + 1,
                 sub: at % puts,
             };
             let rows = (0..3_000).map(|at| Row {
                 id: id(at),
+                value: Rng(at.into()).bytes(3_000).into(),
                 ..row(1, 3_000)
             });
             let change = |rows, removed| Queued {
@@ -505,13 +524,13 @@ mod tests {
                 cost: Cost::default(),
             };
             let written = change(Some(Pending::default().push(rows.collect())), Vec::new());
-            let full = commit(&db, metadata, &[written]).unwrap();
+            let full = commit(&db, metadata, &mut Cutter::default(), &[written]).unwrap();
             let before = memory.bytes_read();
             let removed = (0..3_000).step_by(every).map(id).collect();
-            let rest = commit(&db, full, &[change(None, removed)]).unwrap();
-            assert!(rest.in_use < full.in_use);
+            let rest = commit(&db, full, &mut Cutter::default(), &[change(None, removed)]).unwrap();
+            assert!(rest.size.in_use < full.size.in_use);
             let read = memory.bytes_read() - before;
-            assert!(read < full.in_use / 3, "{read} of {} bytes", full.in_use);
+            assert!(read < full.size.in_use / 3, "{read} of {} bytes", full.size.in_use);
         }
     }
 
@@ -537,9 +556,9 @@ mod tests {
             cost: Cost::default(),
         };
         let large = (0..10).map(|nth| record(format!("dir/{nth}"), 50_000));
-        let metadata = commit(&db, metadata, &[change(large.collect())]).unwrap();
+        let metadata = commit(&db, metadata, &mut Cutter::default(), &[change(large.collect())]).unwrap();
         let small = (0..2000).map(|nth| record(format!("dir/{}/{nth}", nth % 10), 1));
-        commit(&db, metadata, &[change(small.collect())]).unwrap();
+        commit(&db, metadata, &mut Cutter::default(), &[change(small.collect())]).unwrap();
         let pages = begin(&db).unwrap().stats().unwrap().leaf_pages();
         assert!(pages < 100, "{pages} pages");
     }

@@ -14,10 +14,10 @@ use redb::Database;
 
 use super::Options;
 use super::change::{REMOVAL_BYTES_MAX, RowId};
-use super::database::{self, CommitMetadata, Opened};
+use super::database::{self, CommitMetadata, CopiedRows, Opened};
 use super::disk::{DirectWriter, Disk, WaitingDisk};
 use super::error::{Context, Error};
-use super::format;
+use super::format::{self, Format};
 use super::shared::Queued;
 use super::size::Size;
 use super::snapshot_export::{FIRST_RECORD, Image};
@@ -54,7 +54,7 @@ pub(super) struct DefragmentCopy {
     pub disk: WaitingDisk,
     /// Rows up to this one have been copied, or were compacted by then.
     copied: RowId,
-    size: Size,
+    rows: CopiedRows,
     commit_bytes: usize,
     yielding: Yielding,
 }
@@ -64,20 +64,22 @@ impl DefragmentCopy {
     pub fn of(
         image: &Image,
         disk: Arc<dyn Disk>,
+        format: Format,
         options: &Options,
         check_cancelled: CheckCancelled<'_>,
     ) -> Result<Self, Error> {
         // Written past the page cache, because the first copy is written once and not read meanwhile.
         let direct = WaitingDisk::new(Arc::new(DirectWriter::new(disk.clone())), 0);
+        let created = database::create(direct.clone(), options.cache_bytes, format)?;
         let mut copy = Self {
-            db: database::open(direct.clone(), options.cache_bytes)?.db,
+            db: created.db,
             disk: direct,
             copied: RowId::ZERO,
-            size: Size::default(),
+            rows: CopiedRows::new(created.metadata.placement),
             commit_bytes: options.commit_bytes,
             yielding: Yielding::default(),
         };
-        copy.rows(image, check_cancelled)?;
+        copy.copy_rows(image, check_cancelled)?;
         copy.records(image, check_cancelled)?;
         copy.rest(image, &[], Vec::new())?;
         copy.db.close().during("close a copy of the file")?;
@@ -98,7 +100,7 @@ impl DefragmentCopy {
         mut touched: Touched,
         check_cancelled: CheckCancelled<'_>,
     ) -> Result<usize, Error> {
-        let bytes = self.rows(image, check_cancelled)?;
+        let bytes = self.copy_rows(image, check_cancelled)?;
         touched.removed.sort_unstable();
         touched.removed.dedup();
         let bytes = bytes + touched.removed.len() * REMOVAL_BYTES_MAX;
@@ -119,22 +121,29 @@ impl DefragmentCopy {
     /// would wait for it.
     fn remove(&mut self, removed: &[RowId]) -> Result<(), Error> {
         let write = database::begin_without_quick_repair(&self.db)?;
-        database::remove_rows(&write, removed, &mut self.size, &mut self.yielding)?;
+        self.rows.remove(&write, removed)?;
         write.commit().during("remove rows from a copy")
     }
 
-    /// Fails if the copy does not describe the state in `metadata`. Called when nothing was committed since the last
-    /// image.
-    pub fn is_of(&self, metadata: &CommitMetadata) -> Result<(), Error> {
-        let copied = CommitMetadata {
-            in_use: self.size.in_use,
-            ..*metadata
-        };
-        check(&copied, metadata)
+    /// The metadata of the copy, once it has all of the commit with `source`.
+    fn metadata(&self, source: &CommitMetadata) -> CommitMetadata {
+        CommitMetadata {
+            size: self.rows.size,
+            placement: self.rows.placement,
+            ..*source
+        }
+    }
+
+    /// Returns the copy's metadata, or fails if it does not have the state in `source`. Called when nothing was
+    /// committed since the last image.
+    pub fn checked_metadata(&self, source: &CommitMetadata) -> Result<CommitMetadata, Error> {
+        let copied = self.metadata(source);
+        check(&copied, source)?;
+        Ok(copied)
     }
 
     /// Copies the rows that are newer than `copied`. Returns their bytes.
-    fn rows(&mut self, image: &Image, check_cancelled: CheckCancelled<'_>) -> Result<usize, Error> {
+    fn copy_rows(&mut self, image: &Image, check_cancelled: CheckCancelled<'_>) -> Result<usize, Error> {
         let mut all = 0;
         loop {
             let mut rows = Vec::new();
@@ -159,14 +168,8 @@ impl DefragmentCopy {
             let Some(last) = rows.last() else { break };
             self.copied = last.id;
             let write = database::begin_without_quick_repair(&self.db)?;
-            database::append_rows(&write, &rows, &mut self.yielding)?;
+            self.rows.append(&write, &rows)?;
             write.commit().during("copy rows")?;
-            for row in &rows {
-                self.size.add_row(row.meta.len());
-                if let Some(value) = &row.value {
-                    self.size.add_row(value.len());
-                }
-            }
             check_cancelled()?;
         }
         self.copied = self.copied.max(image.metadata().bound);
@@ -194,7 +197,7 @@ impl DefragmentCopy {
             {
                 let mut system = write.open_table(format::SYSTEM).during("open table system")?;
                 for (key, record) in &records {
-                    database::put_record(&mut system, key, Some(record), &mut self.size)?;
+                    database::put_record(&mut system, key, Some(record), &mut self.rows.size)?;
                 }
             }
             write.commit().during("copy records")?;
@@ -206,16 +209,13 @@ impl DefragmentCopy {
     /// Copies removals, changed records and metadata. With this commit the copy has the state of `image`.
     fn rest(&mut self, image: &Image, removed: &[RowId], records: Vec<(Vec<u8>, Option<Bytes>)>) -> Result<(), Error> {
         let write = database::begin(&self.db)?;
-        database::remove_rows(&write, removed, &mut self.size, &mut self.yielding)?;
+        self.rows.remove(&write, removed)?;
         {
             let mut system = write.open_table(format::SYSTEM).during("open table system")?;
             for (key, record) in &records {
-                database::put_record(&mut system, key, record.as_deref(), &mut self.size)?;
+                database::put_record(&mut system, key, record.as_deref(), &mut self.rows.size)?;
             }
-            let metadata = CommitMetadata {
-                in_use: self.size.in_use,
-                ..*image.metadata()
-            };
+            let metadata = self.metadata(image.metadata());
             database::put_metadata(&mut system, &metadata)?;
             database::put_position(&mut system, format::INSTALLED_RECORD, metadata.installed)?;
         }
@@ -226,8 +226,17 @@ impl DefragmentCopy {
 fn check(copied: &CommitMetadata, metadata: &CommitMetadata) -> Result<(), Error> {
     // `bound` may differ: if compaction has removed the newest row, only the current file's committer still knows its
     // position.
-    let bound = copied.bound;
-    if *copied == (CommitMetadata { bound, ..*metadata }) {
+    let expected = CommitMetadata {
+        bound: copied.bound,
+        // The copy may store the same values in another way.
+        placement: copied.placement,
+        size: Size {
+            in_use: copied.size.in_use,
+            ..metadata.size
+        },
+        ..*metadata
+    };
+    if *copied == expected {
         return Ok(());
     }
     Err(Error::Corrupt {

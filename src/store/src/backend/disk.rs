@@ -28,7 +28,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::Error;
 
-pub(super) use checksummed::Checksummed;
+pub(super) use checksummed::{Checksummed, write_format};
 pub(super) use direct_writer::DirectWriter;
 pub use file::{FileDisk, FileLocation};
 

@@ -9,8 +9,15 @@ use redb::{TableDefinition, TypeName};
 use super::change::{Row, RowId, SystemTable};
 use super::error::Error;
 
-/// Format number in the superblock. A file with a higher number is refused.
-pub const FORMAT: u32 = 1;
+/// The formats of the file, with their numbers in the superblock. They differ in how they store values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Format {
+    /// The only one that releases up to 0.4 read.
+    #[default]
+    WholeValues = 1,
+    /// Values are compressed, and cut into pieces that fill pages.
+    Pieces = 2,
+}
 
 pub(super) const META: TableDefinition<RowId, &[u8]> = TableDefinition::new("meta");
 pub(super) const VALUES: TableDefinition<RowId, &[u8]> = TableDefinition::new("values");
@@ -25,6 +32,7 @@ pub(super) const COMPACTED_RECORD: &[u8] = &[OWN, b'c'];
 pub(super) const INSTALLED_RECORD: &[u8] = &[OWN, b'i'];
 pub(super) const IN_USE_RECORD: &[u8] = &[OWN, b'u'];
 pub(super) const COUNTED_RECORD: &[u8] = &[OWN, b'p'];
+pub(super) const PLAIN_IN_USE_RECORD: &[u8] = &[OWN, b'w'];
 
 const CRC_LEN: usize = 4;
 const ID_LEN: usize = 12;

@@ -2,11 +2,12 @@
 //!
 //! redb stores rows in pages of 4 KiB. A leaf takes as many rows as fit, and a row longer than a page gets as many
 //! pages as it needs. So each row is charged its share of a leaf that is full of rows of its size.
+//! [Pieces](super::values) fill their leaves, so a packed value is charged its bytes and the heads of its leaves.
 
 /// Size of a redb page.
-const PAGE: usize = 4096;
+pub(super) const PAGE: usize = 4096;
 /// A leaf begins with its kind and its number of rows.
-const LEAF_HEAD: usize = 4;
+pub(super) const LEAF_HEAD: usize = 4;
 /// A leaf stores the end offset of each key and value that has no fixed length.
 const OFFSET: usize = 4;
 /// Bytes that lead to a leaf: its page number, checksum and last key in a branch page, and its entry in our page of
@@ -18,29 +19,64 @@ pub(super) const EMPTY: u64 = 22 * PAGE as u64;
 
 /// Length of a row's key.
 const ROW_ID_LEN: usize = 12;
+/// What a piece takes in its leaf beside its bytes.
+pub(super) const PIECE_HEAD: usize = ROW_ID_LEN + 4 + OFFSET;
 
 /// Running total over rows and records, updated with each that is added or removed.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Size {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Size {
     pub in_use: u64,
+    /// What `in_use` would be in format 1. It is the same in all files with the same data.
+    pub plain_in_use: u64,
 }
 
 impl Size {
-    pub fn add_row(&mut self, stored_len: usize) {
-        self.in_use += row_cost(stored_len);
+    pub(super) fn add_row(&mut self, stored_len: usize) {
+        let cost = row_cost(stored_len);
+        self.add(cost, cost);
     }
 
-    pub fn subtract_row(&mut self, stored_len: usize) {
-        self.in_use = self.in_use.saturating_sub(row_cost(stored_len));
+    pub(super) fn subtract_row(&mut self, stored_len: usize) {
+        let cost = row_cost(stored_len);
+        self.subtract(cost, cost);
     }
 
-    pub fn add_record(&mut self, key_len: usize, stored_len: usize) {
-        self.in_use += record_cost(key_len, stored_len);
+    pub(super) fn add_pieces(&mut self, sealed_len: usize, packed_len: usize) {
+        self.add(pieces_cost(packed_len), row_cost(sealed_len));
     }
 
-    pub fn subtract_record(&mut self, key_len: usize, stored_len: usize) {
-        self.in_use = self.in_use.saturating_sub(record_cost(key_len, stored_len));
+    pub(super) fn subtract_pieces(&mut self, sealed_len: usize, packed_len: usize) {
+        self.subtract(pieces_cost(packed_len), row_cost(sealed_len));
     }
+
+    pub(super) fn add_record(&mut self, key_len: usize, stored_len: usize) {
+        let cost = record_cost(key_len, stored_len);
+        self.add(cost, cost);
+    }
+
+    pub(super) fn subtract_record(&mut self, key_len: usize, stored_len: usize) {
+        let cost = record_cost(key_len, stored_len);
+        self.subtract(cost, cost);
+    }
+
+    fn add(&mut self, cost: u64, plain_cost: u64) {
+        self.in_use += cost;
+        self.plain_in_use += plain_cost;
+    }
+
+    fn subtract(&mut self, cost: u64, plain_cost: u64) {
+        self.in_use = self.in_use.saturating_sub(cost);
+        self.plain_in_use = self.plain_in_use.saturating_sub(plain_cost);
+    }
+}
+
+/// It does not depend on where the value was cut, so that a defragmentation does not change it.
+fn pieces_cost(packed_len: usize) -> u64 {
+    let bytes = PIECE_HEAD + packed_len;
+    // In pages. A long value has about three leaves beside those of sixteen pages.
+    let leaves = bytes.min(3 * PAGE + bytes / 16);
+    let cost = bytes + leaves * (LEAF_HEAD + PIECE_HEAD + LINK) / PAGE;
+    cost as u64
 }
 
 fn row_cost(stored_len: usize) -> u64 {
@@ -81,11 +117,13 @@ mod tests {
         for len in [0, 100, 5000, 1 << 20] {
             size.add_row(len);
             size.add_record(8, len);
+            size.add_pieces(len, len / 3);
         }
         for len in [1 << 20, 100, 0, 5000] {
             size.subtract_record(8, len);
             size.subtract_row(len);
+            size.subtract_pieces(len, len / 3);
         }
-        assert_eq!(size.in_use, 0);
+        assert_eq!(size, Size::default());
     }
 }

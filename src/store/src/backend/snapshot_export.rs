@@ -1,5 +1,5 @@
-//! Sends one commit of the file as a stream, see [`snapshot_format`](super::snapshot_format). Rows are sent in their
-//! stored form with their stored CRC. The CRC is checked before, so that corruption is not passed on.
+//! Sends one commit of the file as a stream, see [`snapshot_format`](super::snapshot_format). Rows are sent as format 1
+//! stores them, with their stored CRC. The CRC is checked before, so that corruption is not passed on.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Image {
         }
     }
 
-    /// Calls `each` with the rows in their stored form, ascending, until it breaks. Corruption causes an error before
+    /// Calls `each` with the rows and their sealed values, ascending, until it breaks. Corruption causes an error before
     /// `each` sees the row.
     pub(super) fn each_row(
         &self,
@@ -66,23 +66,20 @@ impl Image {
         mut each: impl FnMut(RowId, &[u8], Option<&[u8]>) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let range = (from, Bound::Unbounded);
-        let mut values = self.file(self.tables.values.range(range))?;
+        let mut values = self.tables.values.reader(|error| self.shared.read_failed(error));
         for row in self.file(self.tables.meta.range(range))? {
             let (id, meta) = self.file(row)?;
             let id = id.value();
             let meta = meta.value();
-            let value = if format::decode_meta(id, meta)?.tombstone {
-                None
+            let flow = if format::decode_meta(id, meta)?.tombstone {
+                each(id, meta, None)
             } else {
-                let next = values.next().ok_or_else(|| Error::missing(id))?;
-                let (of, value) = self.file(next)?;
-                if of.value() != id {
-                    return Err(Error::missing(id));
-                }
-                format::decode_value(id, value.value())?;
-                Some(value)
+                values.read(id, |sealed| {
+                    format::decode_value(id, sealed)?;
+                    Ok(each(id, meta, Some(sealed)))
+                })?
             };
-            if each(id, meta, value.as_ref().map(|value| value.value())).is_break() {
+            if flow.is_break() {
                 break;
             }
         }
@@ -220,7 +217,8 @@ impl Pieces {
             revision,
             compacted,
             applied_before: _,
-            in_use: _,
+            size: _,
+            placement: _,
             bound: _,
             installed: _,
         } = *self.image.metadata();

@@ -8,13 +8,11 @@ use bytes::Bytes;
 use redb::Database;
 
 use super::change::RowId;
-use super::database::{self, CommitMetadata};
+use super::database::{self, CommitMetadata, CopiedRows};
 use super::disk::{DirectWriter, Disk, WaitingDisk};
 use super::error::{Context, Error};
-use super::format::{self, OWN};
-use super::size::Size;
+use super::format::{self, Format, OWN};
 use super::snapshot_format::{self, Counts, Decoder, Header, Part, StreamRow, bad};
-use crate::yielding::Yielding;
 
 pub(crate) struct Import {
     disk: Arc<dyn Disk>,
@@ -26,7 +24,7 @@ pub(crate) struct Import {
     end: Option<Counts>,
     /// Rows and records received so far.
     counts: Counts,
-    size: Size,
+    copied: CopiedRows,
     newest: RowId,
     last_key: Bytes,
     /// Received, but not written yet.
@@ -35,7 +33,6 @@ pub(crate) struct Import {
     bytes: usize,
     failed: bool,
     on_rows: OnRows,
-    yielding: Yielding,
 }
 
 /// Called with the rows after they were written, in ascending order.
@@ -43,9 +40,15 @@ pub(crate) type OnRows = Box<dyn FnMut(Vec<StreamRow>) -> Result<(), Error> + Se
 
 impl Import {
     /// Writes to `disk`, which must be empty.
-    pub fn new(disk: Arc<dyn Disk>, cache_bytes: usize, commit_bytes: usize, on_rows: OnRows) -> Result<Self, Error> {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        format: Format,
+        cache_bytes: usize,
+        commit_bytes: usize,
+        on_rows: OnRows,
+    ) -> Result<Self, Error> {
         let direct = Arc::new(DirectWriter::with_few_syncs(disk.clone()));
-        let opened = database::open(WaitingDisk::new(direct, 0), cache_bytes)?;
+        let opened = database::create(WaitingDisk::new(direct, 0), cache_bytes, format)?;
         Ok(Self {
             disk,
             db: opened.db,
@@ -54,7 +57,7 @@ impl Import {
             header: None,
             end: None,
             counts: Counts::default(),
-            size: Size::default(),
+            copied: CopiedRows::new(opened.metadata.placement),
             newest: RowId::ZERO,
             last_key: Bytes::new(),
             rows: Vec::new(),
@@ -62,7 +65,6 @@ impl Import {
             bytes: 0,
             failed: false,
             on_rows,
-            yielding: Yielding::default(),
         })
     }
 
@@ -118,10 +120,6 @@ impl Import {
         if len != (!decoded.tombstone).then_some(decoded.value_len) {
             return Err(bad(format!("revision {}.{} has a wrong value length", id.main, id.sub)));
         }
-        self.size.add_row(meta.len());
-        if let Some(value) = value {
-            self.size.add_row(value.len());
-        }
         self.newest = *id;
         self.counts.rows += 1;
         self.rows.push(row);
@@ -133,7 +131,7 @@ impl Import {
             return Err(bad(format!("system record {} is out of order", key.escape_ascii())));
         }
         format::decode_record(&key, &record).map_err(as_bad)?;
-        self.size.add_record(key.len(), record.len());
+        self.copied.size.add_record(key.len(), record.len());
         self.last_key = key.clone();
         self.counts.records += 1;
         self.records.push((key, record));
@@ -146,7 +144,7 @@ impl Import {
             None => database::begin_without_quick_repair(&self.db)?,
         };
         {
-            database::append_rows(&write, &self.rows, &mut self.yielding)?;
+            self.copied.append(&write, &self.rows)?;
             let mut system = write.open_table(format::SYSTEM).during("open table system")?;
             for (key, record) in &self.records {
                 system.insert(&key[..], &record[..]).during("write a system record")?;
@@ -163,7 +161,8 @@ impl Import {
                     applied_before: applied,
                     revision,
                     compacted,
-                    in_use: self.size.in_use,
+                    size: self.copied.size,
+                    placement: self.copied.placement,
                     bound: self.newest,
                     installed: applied,
                 };

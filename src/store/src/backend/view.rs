@@ -4,7 +4,7 @@
 //! as long as this View lives. A reader never tries one source and then the other. So a commit between two steps of a
 //! read can't hide a value, and a missing row means corruption.
 
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -15,12 +15,13 @@ use super::database::CommitMetadata;
 use super::error::{Context, Error};
 use super::format::{self, MetaRow};
 use super::shared::Shared;
+use super::values::ValueTables;
 use crate::file_reads;
 
 /// The tables of one commit, which later commits don't change, and the commit's metadata.
 pub(super) struct Tables {
     pub meta: ReadOnlyTable<RowId, &'static [u8]>,
-    pub values: ReadOnlyTable<RowId, &'static [u8]>,
+    pub values: ValueTables,
     pub system: ReadOnlyTable<&'static [u8], &'static [u8]>,
     pub metadata: CommitMetadata,
     /// Keeps the file open.
@@ -55,7 +56,7 @@ impl Published {
         let read = db.begin_read().during("begin a read of the backend")?;
         let tables = Tables {
             meta: read.open_table(format::META).during("open table meta")?,
-            values: read.open_table(format::VALUES).during("open table values")?,
+            values: ValueTables::open(&read, metadata.placement)?,
             system: read.open_table(format::SYSTEM).during("open table system")?,
             metadata,
             _file: file,
@@ -85,9 +86,6 @@ pub struct View {
     shared: Arc<Shared>,
 }
 
-/// For up to this many rows, reading on along the leaf is cheaper than a new search from the root.
-const STEPS_MAX: usize = 4;
-
 impl View {
     pub(super) fn new(published: Arc<Published>, shared: Arc<Shared>) -> Self {
         Self { published, shared }
@@ -111,9 +109,14 @@ impl View {
         if id > self.published.bound {
             return self.shared.pending.get(id).ok_or_else(|| Error::missing(id));
         }
-        let stored = self.file("read a value", self.published.tables.values.get(id))?;
-        let stored = stored.ok_or_else(|| Error::missing(id))?;
-        Ok(Bytes::copy_from_slice(format::decode_value(id, stored.value())?))
+        let mut reader = self
+            .published
+            .tables
+            .values
+            .reader(|error| self.shared.read_failed(error));
+        reader.read(id, |sealed| {
+            format::decode_value(id, sealed).map(Bytes::copy_from_slice)
+        })
     }
 
     /// Calls `each` with the values of `ids`, in that order, and with the position of the id. Makes no copies.
@@ -121,35 +124,20 @@ impl View {
     pub fn values(&self, ids: &[RowId], mut each: impl FnMut(usize, &[u8])) -> Result<(), Error> {
         let bound = self.published.bound;
         let mut pinned = self.shared.pending.get_above(bound, ids).into_iter();
-        let mut cursor = None;
+        let mut reader = self
+            .published
+            .tables
+            .values
+            .reader(|error| self.shared.read_failed(error));
         for (at, &id) in ids.iter().enumerate() {
             if id > bound {
                 let value = pinned.next().and_then(|(_, value)| value);
                 each(at, &value.ok_or_else(|| Error::missing(id))?);
                 continue;
             }
-            let mut steps_left = STEPS_MAX;
-            loop {
-                let (open, sought) = match &mut cursor {
-                    Some(open) if steps_left > 0 => (open, false),
-                    stale => {
-                        let values = &self.published.tables.values;
-                        let seek = self.file("seek a value", values.lower_bound(Bound::Included(id)))?;
-                        (stale.insert(seek), true)
-                    }
-                };
-                let next = self.file("read a value", open.next())?;
-                let found = next.as_ref().map(|(key, _)| key.value());
-                match next {
-                    Some((_, stored)) if found == Some(id) => {
-                        each(at, format::decode_value(id, stored.value())?);
-                        break;
-                    }
-                    _ if sought => return Err(Error::missing(id)),
-                    Some(_) if found < Some(id) => steps_left -= 1,
-                    _ => steps_left = 0,
-                }
-            }
+            reader.read(id, |sealed| {
+                format::decode_value(id, sealed).map(|value| each(at, value))
+            })?;
         }
         Ok(())
     }

@@ -6,13 +6,17 @@ use quorate_store::backend::{Change, Error};
 use quorate_store::testing::{MemDisk, Op, Replay, Rng, Survives};
 
 use crate::kit::backend_model::{State, Writer, open};
-use crate::kit::backend_run::{PAGE, at, row, scripted_run};
+use crate::kit::backend_run::{Age, PAGE, at, row, scripted_run};
 
 /// A bit flips anywhere in the file. Reads either return an error, or the bit was in unused space. They never panic and
 /// never return wrong data.
 #[test]
 fn bit_flip_is_never_served() {
-    let run = scripted_run(4, 10);
+    Age::ALL.into_iter().for_each(flip_bits);
+}
+
+fn flip_bits(age: Age) {
+    let run = scripted_run(4, 10, age);
     let mut replay = Replay::new(run.start.clone());
     run.trace.iter().for_each(|op| replay.step(op));
     let image = replay.power_loss(Survives::All, &mut Rng(4));
@@ -58,7 +62,11 @@ fn read_whole(disk: &MemDisk, last: u64, state: &State, what: &str) -> bool {
 /// The disk returns another page, or an older version of the page. The backend must notice this if it uses the page.
 #[test]
 fn misdirected_read_is_detected() {
-    let run = scripted_run(5, 12);
+    Age::ALL.into_iter().for_each(misdirect_reads);
+}
+
+fn misdirect_reads(age: Age) {
+    let run = scripted_run(5, 12, age);
     let mut replay = Replay::new(run.start.clone());
     run.trace.iter().for_each(|op| replay.step(op));
     let image = replay.power_loss(Survives::All, &mut Rng(5));
@@ -242,9 +250,9 @@ fn foreign_and_newer_files_are_named() {
     let crc = crc32c::crc32c(&image[..20]).to_le_bytes();
     image[20..24].copy_from_slice(&crc);
     let error = open(&MemDisk::with_image(image)).map(drop).unwrap_err();
-    assert!(matches!(error, Error::Format { found: 9, known: 1 }));
+    assert!(matches!(error, Error::Format { found: 9, known: 2 }));
     assert!(
-        error.to_string().contains("format 9") && error.to_string().contains("up to 1"),
+        error.to_string().contains("format 9") && error.to_string().contains("up to 2"),
         "{error}"
     );
 }

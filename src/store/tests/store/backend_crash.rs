@@ -11,7 +11,7 @@ use quorate_store::backend::{Backend, Change, Error, Observer, Options, Recovere
 use quorate_store::testing::{ALL_CASES, MemDisk, Replay, Rng, Survives};
 
 use crate::kit::backend_model::{State, Writer, open, options};
-use crate::kit::backend_run::{PAGE, Run, at, row, scripted_run, wait_for};
+use crate::kit::backend_run::{Age, PAGE, Run, at, row, scripted_run, wait_for};
 
 fn check_image(run: &Run, cut: usize, image: Vec<u8>, what: &str) {
     let disk = MemDisk::with_image(image);
@@ -61,8 +61,8 @@ fn check_image(run: &Run, cut: usize, image: Vec<u8>, what: &str) {
 /// bugs, and in etcd the revision could fall after a crash (etcd#17780).
 #[test]
 fn redb_power_loss_at_every_write() {
-    for seed in [1, 2] {
-        let run = scripted_run(seed, 14);
+    for (age, seed) in Age::ALL.into_iter().zip([1, 2, 1]) {
+        let run = scripted_run(seed, 14, age);
         let mut rng = Rng(seed);
         let mut replay = Replay::new(run.start.clone());
         let mut tried = 0;
@@ -74,7 +74,7 @@ fn redb_power_loss_at_every_write() {
                     &run,
                     cut + 1,
                     image,
-                    &format!("seed {seed}, cut after {} ({survives:?})", cut + 1),
+                    &format!("{age:?}, cut after {} ({survives:?})", cut + 1),
                 );
                 tried += 1;
             }
@@ -86,7 +86,8 @@ fn redb_power_loss_at_every_write() {
 /// The power may also fail while a file is being recovered, any number of times.
 #[test]
 fn power_loss_while_recovering_is_recovered_from() {
-    let run = scripted_run(3, 6);
+    // The first cuts find a file of the old format.
+    let run = scripted_run(3, 6, Age::Mixed);
     let mut rng = Rng(3);
     let mut replay = Replay::new(run.start.clone());
     for (cut, op) in run.trace.iter().enumerate() {
@@ -297,6 +298,10 @@ fn read_error_returns_no_wrong_data() {
 /// A full disk is no failure. Reads and removals go on, and writes continue when there is space again.
 #[test]
 fn disk_full_recovers_by_itself() {
+    Age::ALL.into_iter().for_each(recover_from_a_full_disk);
+}
+
+fn recover_from_a_full_disk(age: Age) {
     let disk = MemDisk::default();
     let fatal = Arc::new(Fatal::default());
     let options = Options {
@@ -309,7 +314,8 @@ fn disk_full_recovers_by_itself() {
     let mut rows = Vec::new();
     let mut index = 0;
     let mut push = |index: u64, main: i64| {
-        let row = row(main, &[main as u8; 8 << 10]);
+        age.choose_format(&backend, index as usize, 100);
+        let row = row(main, &Rng(index).bytes(8 << 10));
         rows.push(row.clone());
         backend
             .push(Change {
@@ -353,7 +359,7 @@ fn disk_full_recovers_by_itself() {
     let mut kept = kept.to_vec();
     let stuck = loop {
         index += 1;
-        let next = row(index as i64 + 10_000, &[3; 30 << 10]);
+        let next = row(index as i64 + 10_000, &Rng(index).bytes(30 << 10));
         kept.push(next.clone());
         let revision = next.id.main;
         backend

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-use quorate_store::backend::{Backend, Options, View};
+use quorate_store::backend::{Backend, Format, Options, View};
 use quorate_store::testing::{MemDisk, Rng};
 
 use crate::kit::backend_model::{State, Writer, options};
@@ -109,8 +109,11 @@ fn run(seed: u64, reads: &AtomicU64) {
     let mut disk = MemDisk::default();
     let mut writer = Writer::new(seed);
     let mut states = BTreeMap::from([(0, State::default())]);
-    for _ in 0..4 {
+    for start in 0..4 {
         let (backend, applied) = open(&disk, &mut rng);
+        if start >= seed % 5 {
+            backend.set_format(Format::Pieces);
+        }
         let state = states[&applied].clone();
         state
             .compare(&backend.view().unwrap())

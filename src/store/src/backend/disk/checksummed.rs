@@ -29,7 +29,7 @@ use redb::BackendError;
 
 use super::{WaitingDisk, layout};
 use crate::backend::Error;
-use crate::backend::format::FORMAT;
+use crate::backend::format::Format;
 
 const PAGE: u64 = 4096;
 /// Checksums in one page.
@@ -49,6 +49,7 @@ const MAGIC: &[u8; 16] = b"quorate backend\n";
 #[derive(Debug)]
 pub(in crate::backend) struct Checksummed {
     disk: WaitingDisk,
+    format: Format,
     /// Length as redb sees it.
     len: AtomicU64,
     /// Each group is loaded when it is first needed.
@@ -86,27 +87,20 @@ impl Checksummed {
         let failed = Error::disk("read the head of the backend file");
         let len = disk.size().map_err(&failed)?;
         let new = len == 0;
-        let len = if new {
-            let mut page = [0; PAGE as usize];
-            page[..16].copy_from_slice(MAGIC);
-            page[16..20].copy_from_slice(&FORMAT.to_le_bytes());
-            let crc = crc32c::crc32c(&page[..20]);
-            page[20..24].copy_from_slice(&crc.to_le_bytes());
-            disk.write(0, &page)
-                .and_then(|()| disk.sync())
-                .map_err(Error::disk("write the head of the backend file"))?;
-            0
+        let (format, len) = if new {
+            write_format(&disk, Format::WholeValues)?;
+            (Format::WholeValues, 0)
         } else {
             if len < PAGE {
                 return Err(Error::Foreign);
             }
             let mut head = [0; 24];
             disk.read(0, &mut head).map_err(&failed)?;
-            check_head(&head)?;
-            logical_len(len)
+            (check_head(&head)?, logical_len(len))
         };
         let checksummed = Self {
             disk,
+            format,
             len: AtomicU64::new(len),
             groups: RwLock::default(),
         };
@@ -114,6 +108,11 @@ impl Checksummed {
             checksummed.check_len(len)?;
         }
         Ok(checksummed)
+    }
+
+    /// The format that the file had when it was opened.
+    pub fn format(&self) -> Format {
+        self.format
     }
 
     /// True while the file has nothing but the superblock.
@@ -347,7 +346,19 @@ impl redb::StorageBackend for Checksummed {
     }
 }
 
-fn check_head(head: &[u8; 24]) -> Result<(), Error> {
+/// Writes the superblock durably. Only its first sector has content, so a power loss leaves the old one or the new one.
+pub(in crate::backend) fn write_format(disk: &WaitingDisk, format: Format) -> Result<(), Error> {
+    let mut page = [0; PAGE as usize];
+    page[..16].copy_from_slice(MAGIC);
+    page[16..20].copy_from_slice(&(format as u32).to_le_bytes());
+    let crc = crc32c::crc32c(&page[..20]);
+    page[20..24].copy_from_slice(&crc.to_le_bytes());
+    disk.write(0, &page)
+        .and_then(|()| disk.sync())
+        .map_err(Error::disk("write the head of the backend file"))
+}
+
+fn check_head(head: &[u8; 24]) -> Result<Format, Error> {
     let (body, crc) = head.split_at(20);
     let (magic, found) = body.split_at(16);
     if magic != MAGIC {
@@ -358,9 +369,11 @@ fn check_head(head: &[u8; 24]) -> Result<(), Error> {
             what: "checksum of the file's head does not match".into(),
         });
     }
+    let known = Format::Pieces as u32;
     match found.try_into().map(u32::from_le_bytes) {
-        Ok(found) if found > FORMAT => Err(Error::Format { found, known: FORMAT }),
-        _ => Ok(()),
+        Ok(found) if found > known => Err(Error::Format { found, known }),
+        Ok(found) if found == Format::Pieces as u32 => Ok(Format::Pieces),
+        _ => Ok(Format::WholeValues),
     }
 }
 

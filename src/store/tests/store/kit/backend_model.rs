@@ -164,7 +164,10 @@ impl Writer {
                         _ => rng.below(300),
                     };
                     let byte = rng.below(256) as u8;
-                    let value: Vec<u8> = (0..len).map(|at| byte.wrapping_add(at as u8)).collect();
+                    let value: Vec<u8> = match byte % 2 {
+                        0 => (0..len).map(|at| byte.wrapping_add(at as u8)).collect(),
+                        _ => Rng(byte.into()).bytes(len as usize),
+                    };
                     change.rows.push(Row {
                         id: RowId { main: self.next, sub },
                         key: format!("key/{}", rng.below(40)).into(),

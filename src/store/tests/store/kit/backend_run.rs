@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_store::backend::{Applied, Row, RowId};
+use quorate_store::backend::{Applied, Backend, Format, Row, RowId};
 use quorate_store::testing::{MemDisk, Op};
 
 use crate::kit::backend_model::{State, Writer, open};
@@ -20,14 +20,37 @@ pub struct Run {
     pub promises: Vec<(usize, u64, u64)>,
 }
 
-pub fn scripted_run(seed: u64, commits: usize) -> Run {
+/// The formats of a file's values.
+#[derive(Clone, Copy, Debug)]
+pub enum Age {
+    Old,
+    Mixed,
+    New,
+}
+
+impl Age {
+    pub const ALL: [Self; 3] = [Self::Old, Self::Mixed, Self::New];
+
+    /// Call this before each step of a run that has about `steps` steps.
+    pub fn choose_format(self, backend: &Backend, step: usize, steps: usize) {
+        let format = match self {
+            Self::Old => Format::WholeValues,
+            Self::Mixed if step < steps / 2 => Format::WholeValues,
+            Self::Mixed | Self::New => Format::Pieces,
+        };
+        backend.set_format(format);
+    }
+}
+
+pub fn scripted_run(seed: u64, commits: usize, age: Age) -> Run {
     let disk = MemDisk::default();
     let (backend, _) = open(&disk).unwrap();
     let start = disk.start_trace();
     let mut writer = Writer::new(seed);
     let mut states = BTreeMap::from([(0, State::default())]);
     let mut promises = vec![(0, 0, 0)];
-    for _ in 0..commits {
+    for commit in 0..commits {
+        age.choose_format(&backend, commit, commits);
         for _ in 0..=writer.rng.below(3) {
             backend.push(writer.change()).unwrap();
             states.insert(writer.index, writer.state.clone());

@@ -1,0 +1,56 @@
+//! The values of rows, as the file stores them.
+//!
+//! Outside of this module a value is *sealed*: its CRC and its plain bytes, as [`format::encode_value`] makes them and
+//! as snapshots send them. Format 1 stores that as one row of the table `values`. Format 2 stores it in `pieces`:
+//!
+//! ```text
+//!  sealed value ── packing ──► its length, then its bytes or their LZ4 block ── cutting ──► pieces that fill pages
+//! ```
+//!
+//! A file that was raised to format 2 keeps its older values where they are. Rows are appended, so one row ID divides
+//! the two tables.
+//!
+//! [`format::encode_value`]: super::format::encode_value
+
+mod packing;
+mod pieces;
+mod reader;
+mod writer;
+
+use super::change::RowId;
+use super::format::Format;
+
+pub(super) use self::pieces::Cutter;
+pub(super) use self::reader::ValueTables;
+pub(super) use self::writer::{ValueWriter, remove_run};
+
+/// Which table has the value of which row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Placement {
+    /// Format 1.
+    #[default]
+    AllWhole,
+    /// Format 2. The values up to this row are whole.
+    PiecesAfter(RowId),
+}
+
+impl Placement {
+    pub fn format(self) -> Format {
+        match self {
+            Self::AllWhole => Format::WholeValues,
+            Self::PiecesAfter(_) => Format::Pieces,
+        }
+    }
+
+    fn is_in_pieces(self, id: RowId) -> bool {
+        matches!(self, Self::PiecesAfter(last_whole) if id > last_whole)
+    }
+}
+
+/// About how many rows lie from `a` to `b`. Their positions within their transactions hint at the size of those between.
+pub(super) fn distance(a: RowId, b: RowId) -> i64 {
+    match b.main - a.main {
+        0 => i64::from(b.sub - a.sub),
+        revisions => revisions.saturating_mul(i64::from(a.sub.max(b.sub)) + 1),
+    }
+}

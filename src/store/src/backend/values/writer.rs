@@ -1,0 +1,140 @@
+//! Appends sealed values to the file, and removes them.
+
+use std::ops::Bound;
+
+use redb::{Table, WriteTransaction};
+
+use super::Placement;
+use super::packing::{self, Packer};
+use super::pieces::{Cutter, PIECES, PieceId};
+use crate::backend::change::RowId;
+use crate::backend::error::{Context, Error};
+use crate::backend::format;
+use crate::backend::size::Size;
+
+/// Takes the sealed value of a row.
+type Append<'a> = &'a mut dyn FnMut(RowId, &[u8]) -> Result<(), Error>;
+
+/// The tables of values in one write transaction.
+pub(in crate::backend) struct ValueWriter<'t> {
+    placement: Placement,
+    whole: Table<'t, RowId, &'static [u8]>,
+    /// `None` in format 1.
+    pieces: Option<Table<'t, PieceId, &'static [u8]>>,
+}
+
+impl<'t> ValueWriter<'t> {
+    pub fn open(write: &'t WriteTransaction, placement: Placement) -> Result<Self, Error> {
+        let pieces = (placement != Placement::AllWhole).then(|| write.open_table(PIECES));
+        Ok(Self {
+            placement,
+            whole: write.open_table(format::VALUES).during("open table values")?,
+            pieces: pieces.transpose().during("open table pieces")?,
+        })
+    }
+
+    /// Appends the values that `feed` passes on. They must ascend and be newer than all in the file. A cursor takes a
+    /// quarter to a half less CPU per row than `insert`.
+    pub fn append(
+        &mut self,
+        cutter: &mut Cutter,
+        size: &mut Size,
+        feed: impl FnOnce(Append<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let Some(pieces) = &mut self.pieces else {
+            let doing = "write table values";
+            let mut end = self.whole.upper_bound_mut(Bound::<RowId>::Unbounded).during(doing)?;
+            feed(&mut |id, sealed| {
+                size.add_row(sealed.len());
+                end.insert_before(id, sealed).during(doing)
+            })?;
+            return end.close().during(doing);
+        };
+        let doing = "write table pieces";
+        let mut end = pieces.upper_bound_mut(Bound::<PieceId>::Unbounded).during(doing)?;
+        let mut packer = Packer::default();
+        feed(&mut |row, sealed| {
+            assert!(self.placement.is_in_pieces(row), "no reader would find {row:?}");
+            let mut left = packer.pack(sealed);
+            size.add_pieces(sealed.len(), left.len());
+            while !left.is_empty() {
+                let piece;
+                (piece, left) = left.split_at(cutter.next_len(left.len()));
+                // No request, and so no value, reaches 4 GiB.
+                let bytes_after = left.len() as u32;
+                end.insert_before(PieceId { row, bytes_after }, piece).during(doing)?;
+            }
+            Ok(())
+        })?;
+        end.close().during(doing)
+    }
+
+    /// Does not count the change of its size.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn replace(&mut self, id: RowId, sealed: &[u8]) -> Result<(), Error> {
+        self.remove(&[id], &mut Size::default())?;
+        let replaced = match self.pieces.as_mut().filter(|_| self.placement.is_in_pieces(id)) {
+            Some(pieces) => pieces.insert(PieceId::last(id), Packer::default().pack(sealed)),
+            None => self.whole.insert(id, sealed),
+        };
+        replaced.map(drop).during("write a value")
+    }
+
+    /// Removes the values of one ascending run of rows, in one walk. Rows without a value are skipped.
+    pub fn remove(&mut self, run: &[RowId], size: &mut Size) -> Result<(), Error> {
+        let (whole, in_pieces) = run.split_at(run.partition_point(|id| !self.placement.is_in_pieces(*id)));
+        remove_run(&mut self.whole, whole, size, |_, _| {})?;
+        let (Some(pieces), Some(first), Some(last)) = (&mut self.pieces, in_pieces.first(), in_pieces.last()) else {
+            return Ok(());
+        };
+        let mut left = in_pieces;
+        let mut counted = None;
+        let stays = |piece: PieceId, bytes: &[u8]| {
+            let goes = is_next(&mut left, piece.row);
+            if goes && counted.replace(piece.row) != Some(piece.row) {
+                let sealed_len = packing::sealed_len(bytes).unwrap_or_default();
+                size.subtract_pieces(sealed_len, bytes.len() + piece.bytes_after as usize);
+            }
+            !goes
+        };
+        let range = PieceId::before(*first)..=PieceId::last(*last);
+        pieces.retain_in(range, stays).during("remove compacted rows")
+    }
+}
+
+/// Removes the rows of one ascending run from `meta` or `values`, and passes those between them to `kept`.
+pub(in crate::backend) fn remove_run(
+    table: &mut Table<'_, RowId, &'static [u8]>,
+    run: &[RowId],
+    size: &mut Size,
+    mut kept: impl FnMut(RowId, &[u8]),
+) -> Result<(), Error> {
+    let (Some(first), Some(last)) = (run.first(), run.last()) else {
+        return Ok(());
+    };
+    if run.len() == 1 {
+        if let Some(old) = table.remove(first).during("remove compacted rows")? {
+            size.subtract_row(old.value().len());
+        }
+        return Ok(());
+    }
+    let mut left = run;
+    let stays = |id: RowId, stored: &[u8]| {
+        let goes = is_next(&mut left, id);
+        if goes {
+            size.subtract_row(stored.len());
+        } else {
+            kept(id, stored);
+        }
+        !goes
+    };
+    table.retain_in(*first..=*last, stays).during("remove compacted rows")
+}
+
+/// Drops the rows before `id`, and says whether `id` is the next one.
+fn is_next(left: &mut &[RowId], id: RowId) -> bool {
+    while left.first().is_some_and(|next| *next < id) {
+        *left = &left[1..];
+    }
+    left.first() == Some(&id)
+}
