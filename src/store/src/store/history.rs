@@ -15,6 +15,7 @@ use crate::mvcc::pair;
 use crate::mvcc::version::Version;
 use crate::state::Mvcc;
 use crate::tables::auth::permissions::Reader;
+use crate::tables::auth::ranges::Ranges;
 use crate::watch::{History, HistoryError, Peeked, Replay};
 
 /// Rows that one call scans at most if they don't match, so that a long history of other keys doesn't block the caller.
@@ -42,6 +43,19 @@ impl Store {
         batches_max: usize,
         bytes_max: usize,
     ) -> Result<Replay, Error> {
+        let single = range.is_single().then_some(&range.start);
+        self.history_of(single, &|key| range.contains(key), from, batches_max, bytes_max)
+    }
+
+    /// `single` is the only key that is wanted, if there is just one.
+    fn history_of(
+        &self,
+        single: Option<&Bytes>,
+        is_wanted: &impl Fn(&[u8]) -> bool,
+        from: Revision,
+        batches_max: usize,
+        bytes_max: usize,
+    ) -> Result<Replay, Error> {
         let shared = self.shared();
         let (view, newest, own) = {
             let mvcc = shared.mvcc.read();
@@ -50,9 +64,9 @@ impl Store {
                 return Err(ApiError::Compacted.into());
             }
             // The index has all versions of a single key, so there is no need to scan the rows of other keys.
-            let own = range.is_single().then(|| {
-                let versions = mvcc.index.versions_from(&range.start, from.0);
-                take(&range.start, versions, newest, batches_max, bytes_max)
+            let own = single.map(|key| {
+                let versions = mvcc.index.versions_from(key, from.0);
+                take(key, versions, newest, batches_max, bytes_max)
             });
             // Take the View under the lock. A later compaction could remove rows that this call needs.
             (shared.backend.view()?, newest, own)
@@ -65,7 +79,7 @@ impl Store {
         }
         let (found, through) = match own {
             Some(own) => own,
-            None => scan(&view, range, from, newest, batches_max, bytes_max)?,
+            None => scan(&view, is_wanted, from, newest, batches_max, bytes_max)?,
         };
         let batches = shared.complete(&view, found)?;
         Ok(Replay {
@@ -162,6 +176,18 @@ impl History for Store {
     ) -> Result<Replay, HistoryError> {
         let failed = |error| self.history_error(error);
         self.history(range, from, batches_max, bytes_max).map_err(failed)
+    }
+
+    fn read_ranges(
+        &self,
+        ranges: Vec<KeyRange>,
+        from: Revision,
+        batches_max: usize,
+        bytes_max: usize,
+    ) -> Result<Replay, HistoryError> {
+        let keys = Ranges::union(ranges);
+        let replay = self.history_of(None, &|key| keys.contains(key), from, batches_max, bytes_max);
+        replay.map_err(|error| self.history_error(error))
     }
 
     fn pair_at(&self, key: &[u8], mod_revision: Revision) -> Result<Option<KeyValue>, HistoryError> {
@@ -301,7 +327,7 @@ fn take(
 
 fn scan(
     view: &View,
-    range: &KeyRange,
+    is_wanted: &impl Fn(&[u8]) -> bool,
     from: Revision,
     newest: i64,
     batches_max: usize,
@@ -319,7 +345,7 @@ fn scan(
         }
         seen += 1;
         let full = seen > SCAN_ROWS_MAX && row.id.main != last;
-        let wanted = !full && range.contains(row.key);
+        let wanted = !full && is_wanted(row.key);
         if full || (wanted && !budget.admits(row.id.main, row.key.len(), row.value_len)) {
             through = row.id.main - 1;
             return ControlFlow::Break(());

@@ -9,31 +9,30 @@ use super::slots::Ticket;
 use quorate_types::{KeyRange, Revision};
 use std::sync::Arc;
 
-/// One read that serves all `members`, which are all at the same revision.
+/// One read that serves all `members`, none of which needs a revision before `from`.
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) members: Vec<Ticket>,
     pub(super) scope: Scope,
-    pub(super) range: KeyRange,
     pub(super) from: Revision,
     pub(super) with_prev: bool,
     pub(super) bytes_max: usize,
 }
 
 /// The events that the members of a job want.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Scope {
-    /// All events of the range that is read, because they watch exactly this range.
-    Range,
-    /// Different ranges. The job reads all keys, and the dispatcher matches the events to groups, as it does for live
-    /// events.
-    All,
+    /// They all watch exactly this range.
+    Range(KeyRange),
+    /// Different ranges. The dispatcher matches the events to groups, as it does for live events.
+    Sweep(Vec<KeyRange>),
 }
 
 #[derive(Debug)]
 pub(super) struct Reply {
     pub(super) members: Vec<Ticket>,
-    pub(super) scope: Scope,
+    pub(super) is_sweep: bool,
+    pub(super) from: Revision,
     pub(super) result: Result<Slice, HistoryError>,
 }
 
@@ -51,14 +50,20 @@ impl Job {
         let result = self.read(history);
         Reply {
             members: self.members,
-            scope: self.scope,
+            is_sweep: matches!(self.scope, Scope::Sweep(_)),
+            from: self.from,
             result,
         }
     }
 
     fn read(&self, history: &dyn History) -> Result<Slice, HistoryError> {
         let header = history.revision();
-        let replay = history.read(&self.range, self.from, REVISIONS_PER_RESPONSE, self.bytes_max)?;
+        let replay = match &self.scope {
+            Scope::Range(range) => history.read(range, self.from, REVISIONS_PER_RESPONSE, self.bytes_max)?,
+            Scope::Sweep(ranges) => {
+                history.read_ranges(ranges.clone(), self.from, REVISIONS_PER_RESPONSE, self.bytes_max)?
+            }
+        };
         let mut changes = Vec::new();
         for batch in replay.batches {
             debug_assert!(batch.revision >= self.from && batch.revision <= replay.through);

@@ -32,6 +32,17 @@ pub trait History: Send + Sync + 'static {
         bytes_max: usize,
     ) -> Result<Replay, HistoryError>;
 
+    /// Like [`read`](Self::read) for several ranges. It may return events of other keys too.
+    fn read_ranges(
+        &self,
+        _ranges: Vec<KeyRange>,
+        from: Revision,
+        batches_max: usize,
+        bytes_max: usize,
+    ) -> Result<Replay, HistoryError> {
+        self.read(&KeyRange::all(), from, batches_max, bytes_max)
+    }
+
     /// The pair as written at exactly `mod_revision`; `None` if compaction has removed it.
     fn pair_at(&self, key: &[u8], mod_revision: Revision) -> Result<Option<mvccpb::KeyValue>, HistoryError>;
 

@@ -1,7 +1,10 @@
 //! Serves watchers that are behind, one slice at a time. The events come from recent batches if these reach back far
 //! enough, otherwise from the history reader. A group is all watchers of the same key range. Its watchers at the same
-//! revision share a slice. If many groups are at the same revision, as after missed batches, a single scan of history
-//! serves them all.
+//! revision share a slice.
+//!
+//! If many groups wait, as after a restart of their clients, one *sweep* of history serves them all. It begins with the
+//! oldest, takes the others along as it reaches them, and begins again when it has passed the last. So watchers that keep
+//! arriving behind it starve nobody. The groups that it has not reached yet take turns with it.
 
 use super::super::catch_up::{Job, Reply, Scope, Slice};
 use super::super::history::HistoryError;
@@ -12,7 +15,7 @@ use super::super::payload::{Chunk, peek_prevs};
 use super::super::slots::Ticket;
 use super::{Dispatcher, State, Watcher};
 use crate::planted;
-use quorate_types::{KeyRange, Revision};
+use quorate_types::Revision;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,9 +25,11 @@ use std::sync::atomic::Ordering;
 const JOBS_MAX: usize = 2;
 /// Slices from recent batches per turn. The rest waits, because live batches come first.
 const RECENT_PER_TURN: usize = 32;
-/// If more ranges than this wait at one revision, one read of all keys serves them together. Single keys don't count,
-/// because their history is found without reading that of other keys.
+/// If more ranges than this wait for history, a sweep serves them together. Single keys don't count, because their
+/// history is found without reading that of other keys.
 const RANGES_READ_ALONE: usize = 8;
+/// A slice of a sweep takes along the watchers that are this far ahead, because one read can cover as many revisions.
+const SWEEP_REVISIONS: i64 = 20_000;
 
 /// The watchers at one revision that can share a slice. Ranges sort before single keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +51,22 @@ pub(super) struct Unsynced {
     queue: VecDeque<Revision>,
     /// Revisions that recent batches don't reach.
     for_history: VecDeque<Revision>,
+    /// How many cohorts of all lines watch a range.
+    ranges: usize,
+    sweep: Sweep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sweep {
+    Reading,
+    /// Its next slice begins with the first line from this revision on.
+    Before(Revision),
+}
+
+impl Default for Sweep {
+    fn default() -> Self {
+        Self::Before(Revision::default())
+    }
 }
 
 impl Unsynced {
@@ -54,7 +75,9 @@ impl Unsynced {
             self.queue.push_back(next);
             RevisionQueue::new()
         });
-        line.entry(cohort).or_default().push(ticket);
+        let tickets = line.entry(cohort).or_default();
+        self.ranges += usize::from(tickets.is_empty() && !cohort.single);
+        tickets.push(ticket);
     }
 
     /// Whether there is something to serve at once.
@@ -63,15 +86,36 @@ impl Unsynced {
     }
 
     fn pop_cohort(&mut self, next: Revision) -> Option<(Cohort, Vec<Ticket>)> {
-        self.lines.get_mut(&next)?.pop_first()
+        let (cohort, tickets) = self.lines.get_mut(&next)?.pop_first()?;
+        self.ranges -= usize::from(!cohort.single);
+        Some((cohort, tickets))
     }
 
-    fn wants_sweep(&self, next: Revision) -> bool {
-        let ranges = |line: &RevisionQueue| {
-            let ranges = line.keys().take_while(|cohort| !cohort.single);
-            ranges.take(RANGES_READ_ALONE + 1).count()
+    /// Takes the lines for the next slice of the sweep, oldest first, if one is due.
+    fn take_for_sweep(&mut self) -> Option<Vec<(Revision, RevisionQueue)>> {
+        let Sweep::Before(position) = self.sweep else {
+            return None;
         };
-        self.lines.get(&next).map_or(0, ranges) > RANGES_READ_ALONE
+        if self.ranges <= RANGES_READ_ALONE {
+            return None;
+        }
+        let from = self
+            .for_history
+            .iter()
+            .copied()
+            .min_by_key(|next| (*next < position, *next))?;
+        let mut taken = Vec::new();
+        self.for_history.retain(|next| {
+            let is_near = (0..SWEEP_REVISIONS).contains(&(next.0 - from.0));
+            if is_near {
+                taken.extend(self.lines.remove_entry(next));
+            }
+            !is_near
+        });
+        let cohorts = taken.iter().flat_map(|(_, line)| line.keys());
+        self.ranges -= cohorts.filter(|cohort| !cohort.single).count();
+        taken.sort_unstable_by_key(|(next, _)| *next);
+        Some(taken)
     }
 
     #[cfg(test)]
@@ -125,12 +169,14 @@ impl Dispatcher {
             }
         }
         while self.jobs_in_flight < JOBS_MAX
+            && let Some(lines) = self.queued.take_for_sweep()
+        {
+            self.sweep(lines);
+        }
+        while self.jobs_in_flight < JOBS_MAX
             && let Some(next) = self.queued.for_history.pop_front()
         {
-            if self.queued.wants_sweep(next) {
-                let line = self.queued.lines.remove(&next).unwrap_or_default();
-                self.sweep(line, next);
-            } else if let Some((cohort, tickets)) = self.queued.pop_cohort(next) {
+            if let Some((cohort, tickets)) = self.queued.pop_cohort(next) {
                 self.queued.for_history.push_back(next); // the rest of the line, after the other lines
                 self.send_to_history(cohort, next, tickets);
             } else {
@@ -174,22 +220,34 @@ impl Dispatcher {
             return; // all of its watchers were cancelled
         };
         let members = self.claim_ready(tickets, from);
-        self.read(members, Scope::Range, range, from, cohort.with_prev);
+        self.read(members, Scope::Range(range), from, cohort.with_prev);
     }
 
-    /// Reads history once for all watchers that need revision `from` next.
-    fn sweep(&mut self, line: RevisionQueue, from: Revision) {
+    /// Reads one slice of history for the watchers of all these lines.
+    fn sweep(&mut self, lines: Vec<(Revision, RevisionQueue)>) {
+        let mut from = None;
         let mut members = Vec::new();
+        let mut ranges = Vec::new();
         let mut with_prev = false;
-        for (cohort, tickets) in line {
-            let some = self.claim_ready(tickets, from);
-            with_prev |= cohort.with_prev && !some.is_empty();
-            members.extend(some);
+        for (next, line) in lines {
+            for (cohort, tickets) in line {
+                let ready = self.claim_ready(tickets, next);
+                if ready.is_empty() {
+                    continue;
+                }
+                from.get_or_insert(next);
+                ranges.extend(self.index.group(cohort.group).map(|group| group.range.clone()));
+                with_prev |= cohort.with_prev;
+                members.extend(ready);
+            }
         }
-        self.read(members, Scope::All, KeyRange::all(), from, with_prev);
+        if let Some(from) = from {
+            self.queued.sweep = Sweep::Reading;
+            self.read(members, Scope::Sweep(ranges), from, with_prev);
+        }
     }
 
-    fn read(&mut self, members: Vec<Ticket>, scope: Scope, range: KeyRange, from: Revision, with_prev: bool) {
+    fn read(&mut self, members: Vec<Ticket>, scope: Scope, from: Revision, with_prev: bool) {
         if members.is_empty() {
             return;
         }
@@ -197,7 +255,6 @@ impl Dispatcher {
         self.shared.jobs.push(Job {
             members,
             scope,
-            range,
             from,
             with_prev,
             bytes_max: self.shared.options.response_bytes,
@@ -232,9 +289,20 @@ impl Dispatcher {
     }
 
     pub(super) fn take_reply(&mut self, reply: Reply) {
-        let Reply { members, scope, result } = reply;
+        let Reply {
+            members,
+            is_sweep,
+            from,
+            result,
+        } = reply;
+        if is_sweep {
+            let through = result.as_ref().map_or(from, |slice| slice.through);
+            self.queued.sweep = Sweep::Before(through.next());
+        }
         match result {
-            Ok(slice) if scope == Scope::All => self.deliver_by_group(members, slice),
+            // History has not reached what was published.
+            Ok(slice) if slice.through < from => self.retry_later(members),
+            Ok(slice) if is_sweep => self.deliver_by_group(members, slice),
             Ok(Slice { chunk, through, header }) => {
                 for ticket in members {
                     self.advance(ticket, chunk.as_ref(), through, header);
@@ -249,8 +317,11 @@ impl Dispatcher {
                         .for_each(|ticket| self.advance(ticket, None, through, through));
                 }
                 for ticket in members {
-                    if self.watchers.redeem(ticket).is_some() {
-                        self.cancel_compacted(ticket.at, compacted);
+                    match self.watchers.redeem(ticket).map(|watcher| watcher.next) {
+                        // A sweep has taken it along.
+                        Some(next) if next > from && next.0 >= compacted => self.queue(ticket.at),
+                        Some(_) => self.cancel_compacted(ticket.at, compacted),
+                        None => {}
                     }
                 }
             }
@@ -261,7 +332,7 @@ impl Dispatcher {
         }
     }
 
-    /// Delivers a slice with events of all keys: each member gets those of its group.
+    /// Delivers a slice of the sweep: each member gets those of its group.
     fn deliver_by_group(&mut self, members: Vec<Ticket>, slice: Slice) {
         let Slice { chunk, through, header } = slice;
         let mut touched = Vec::new();
@@ -283,7 +354,7 @@ impl Dispatcher {
         }
     }
 
-    /// Delivers a slice, which is complete up to `through`, to a watcher that needs its first revision next.
+    /// Delivers a slice, which is complete up to `through`, to a watcher that needs nothing before it.
     fn advance(&mut self, ticket: Ticket, chunk: Option<&Arc<Chunk>>, through: Revision, header: Revision) {
         let at = ticket.at;
         if self.watchers.redeem(ticket).is_none() {
@@ -298,12 +369,9 @@ impl Dispatcher {
         let Some(watcher) = self.watchers.redeem(ticket) else {
             return;
         };
-        let stuck = through < watcher.next;
         watcher.next = watcher.next.max(through.next());
         if watcher.next > dispatched {
             self.set_state(at, State::Synced);
-        } else if stuck {
-            self.queue_later(at); // history has not reached what was published: retry later
         } else {
             self.queue(at);
         }

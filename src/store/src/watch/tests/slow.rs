@@ -1,9 +1,9 @@
 //! Clients that read slowly or not at all, a dispatcher that is behind, and a store that fails.
 
-use super::super::{HistoryError, Observer, Options, STREAM_SHARE_BYTES};
+use super::super::{HistoryError, Observer, Options, STREAM_SHARE_BYTES, WatchStream};
 use super::world::{Op, World, put, revision, revisions, watch};
 use parking_lot::Mutex;
-use quorate_types::proto::etcdserverpb::WatchCreateRequest;
+use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -346,7 +346,7 @@ fn after_missed_batches_history_is_read_once_for_all_ranges() {
     }
     world.create(&mut stream, watch("a07", "", 0));
     world.create(&mut stream, watch("b", "c", 0));
-    // This one needs a later revision than the others, so it needs a read of its own.
+    // This one needs a later revision than the others, and gets no earlier one.
     world.create(&mut stream, watch("a", "b", 3));
     for n in 0..50 {
         world.past.apply(&[put(&format!("a{n:02}"), "1")]).unwrap();
@@ -359,8 +359,49 @@ fn after_missed_batches_history_is_read_once_for_all_ranges() {
     assert_eq!(revisions(&got[..3]), [[2, 3], [3, 4], [4, 5]]);
     assert_eq!(revisions(&got[49..51]), [vec![51], vec![9]]);
     assert_eq!(revisions(&got[51..]), [(3..=51).collect::<Vec<_>>()]);
-    assert_eq!(world.past.reads().0, 2);
+    assert_eq!(world.past.reads().0, 1);
     assert_eq!(world.hub.stats().behind, 0);
+}
+
+/// Watcher `n` has the keys of revisions that are `n` modulo 100, and resumes at `50 * n + 2`.
+fn resume_many(world: &mut World) -> WatchStream {
+    for revision in 2..6002 {
+        world.past.apply(&[put(&format!("{:02}/key", revision % 100), "")]);
+    }
+    world.hub.resync_all();
+    world.past.scan_max(1000);
+    let mut stream = world.hub.stream();
+    for n in 0..100 {
+        stream.create(watch(&format!("{n:02}/"), &format!("{n:02}0"), 50 * n + 2));
+    }
+    stream
+}
+
+fn assert_has_resumed(got: &[WatchResponse], n: i64) {
+    let own: Vec<_> = got.iter().filter(|response| response.watch_id == n).cloned().collect();
+    let expected: Vec<_> = (50 * n + 2..6002).filter(|revision| revision % 100 == n).collect();
+    assert_eq!(revisions(&own).concat(), expected, "watcher {n}");
+}
+
+#[test]
+fn watchers_of_many_ranges_at_many_revisions_share_their_reads() {
+    let mut world = World::new();
+    let mut stream = resume_many(&mut world);
+    let got = world.drain(&mut stream);
+    (0..100).for_each(|n| assert_has_resumed(&got, n));
+    assert_eq!(world.past.reads().0, 6);
+}
+
+#[test]
+fn a_compaction_ends_only_the_watchers_of_a_sweep_that_it_has_overtaken() {
+    let mut world = World::new();
+    let mut stream = resume_many(&mut world);
+    world.stepper.dispatch();
+    world.past.compact(50 * 30 + 2);
+    let got = world.drain(&mut stream);
+    let ended = got.iter().filter(|response| response.canceled);
+    assert!(ended.map(|response| response.watch_id).eq(0..30));
+    (30..100).for_each(|n| assert_has_resumed(&got, n));
 }
 
 #[test]
