@@ -3,8 +3,8 @@
 //! revision share a slice.
 //!
 //! If many groups wait, as after a restart of their clients, one *sweep* of history serves them all. It begins with the
-//! oldest, takes the others along as it reaches them, and begins again when it has passed the last. So watchers that keep
-//! arriving behind it starve nobody. The groups that it has not reached yet take turns with it.
+//! oldest, takes the others along as it reaches them, and begins again when it has passed the last. So new watchers of old
+//! revisions can't hold it back. Between its slices, the history reader serves the other groups one at a time.
 
 use super::super::catch_up::{Job, Reply, Scope, Slice};
 use super::super::history::HistoryError;
