@@ -205,6 +205,8 @@ impl Committer {
         let metadata = database::commit(&self.db, self.metadata, &mut self.cutter, &batch)?;
         self.metadata = metadata;
         self.publish()?;
+        // Before the waiters are woken, so that after a flush only open Views keep rows in memory.
+        self.shared.pending.prune();
         let total = |part: fn(&Cost) -> usize| batch.iter().map(|change| part(&change.cost)).sum::<usize>();
         let bytes = total(|cost| cost.bytes);
         {
@@ -239,7 +241,6 @@ impl Committer {
             took,
         });
         drop(batch);
-        self.shared.pending.prune();
         self.close_replaced();
         self.look_for_space();
         Ok(())
