@@ -28,6 +28,7 @@ mod format;
 mod observer;
 mod options;
 mod pending;
+mod queue;
 mod shared;
 mod size;
 mod snapshot_builder;
@@ -42,11 +43,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 pub use self::applied_batches::AppliedBatches;
 pub(crate) use self::change::REMOVAL_BYTES_MAX;
@@ -64,7 +65,7 @@ pub(crate) use self::format::{decode_meta, put_varint, take_varint};
 pub use self::observer::{CommitStats, CompactionSlice, Observer};
 pub use self::options::Options;
 use self::pending::Pending;
-use self::shared::{Control, Queued, Role, Shared, Stop};
+use self::shared::{Control, Role, Shared, Stop};
 pub(crate) use self::snapshot_builder::SnapshotBuilder;
 pub(crate) use self::snapshot_export::{Image, Pieces};
 pub(crate) use self::snapshot_format::StreamRow;
@@ -74,20 +75,6 @@ use self::values::Cutter;
 use self::view::InUse;
 pub use self::view::View;
 use crate::simulation_hooks::OnWork;
-
-impl Options {
-    /// Whether so much is queued that the commit must not wait. Half of what may be pending is enough, because the
-    /// other half gathers during the commit.
-    fn fills_commit(&self, control: &Control) -> bool {
-        control.queued_share >= self.full_commit(control) || control.queued_bytes >= self.pending_bytes_max / 2
-    }
-
-    /// The size of a full commit. Each commit writes redb's allocator state, a quarter of a MiB for each 4 GiB of the
-    /// file. So commits grow with the file, or each write would cost more the larger the store is.
-    fn full_commit(&self, control: &Control) -> usize {
-        self.commit_bytes.saturating_mul((control.in_use >> 32).max(1) as usize)
-    }
-}
 
 /// The state of the last commit, as found when the file is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -413,134 +400,6 @@ impl Backend {
         began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 
-    /// See [`crate::Store::pending_percent`].
-    pub(crate) fn pending_percent(&self) -> usize {
-        self.shared.control.lock().queued_bytes / self.options.pending_bytes_max.div_ceil(100).max(1)
-    }
-
-    /// Whether so little is queued that [`Backend::push`] will not wait for a commit.
-    pub fn is_far_from_blocking(&self) -> bool {
-        self.shared.control.lock().queued_bytes <= self.options.pending_bytes_max / 4
-    }
-
-    /// Makes the change readable at once and queues it for the file. Must be called by one thread, in apply order, and
-    /// before the new revision is published, because readers of that revision need the rows. The caller must hold no
-    /// lock that readers need, because this blocks while too much is not durable. A change that removes rows never
-    /// blocks: see [`Backend::has_room_for_removals`].
-    pub fn push(&self, change: Change) -> Result<(), Error> {
-        let cost = change.cost();
-        let Change {
-            applied,
-            revision,
-            compacted,
-            rows,
-            removed,
-            system,
-            origin,
-        } = change;
-        {
-            let mut control = self.shared.control.lock();
-            control.refusal()?;
-            if control.log.has_failed && !control.may_commit(applied) {
-                return Err(Error::AheadOfLog);
-            }
-            if removed.is_empty() {
-                self.await_room(&mut control)?;
-            }
-        }
-        let rows = (!rows.is_empty()).then(|| self.shared.pending.push(rows));
-        let mut control = self.shared.control.lock();
-        control.refusal()?;
-        control.pushed += 1;
-        let was_full = self.options.fills_commit(&control);
-        control.queued_bytes += cost.bytes;
-        control.queued_share += cost.share;
-        control.removal_share += cost.removal_share;
-        let is_full = self.options.fills_commit(&control);
-        self.shared.queued.fetch_add(cost.added as u64, Ordering::Relaxed);
-        let first = control.oldest.is_none();
-        if first {
-            control.oldest = Some(Instant::now());
-        }
-        control.queue.push_back(Queued {
-            applied,
-            revision,
-            compacted,
-            rows,
-            removed,
-            system,
-            origin,
-            cost,
-        });
-        drop(control);
-        // The committing thread sleeps until the oldest change is due. It has to be woken only for the first change and
-        // when a full commit is queued.
-        if first || (is_full && !was_full) {
-            self.shared.wake();
-        }
-        Ok(())
-    }
-
-    /// Waits until [`Backend::push`] would not block.
-    pub(crate) fn wait_for_room(&self) -> Result<(), Error> {
-        self.await_room(&mut self.shared.control.lock())
-    }
-
-    fn await_room(&self, control: &mut MutexGuard<'_, Control>) -> Result<(), Error> {
-        while control.queued_bytes >= self.options.pending_bytes_max.max(1) {
-            control.refusal()?;
-            control.flush_to = control.pushed;
-            self.await_commit(control)?;
-        }
-        Ok(())
-    }
-
-    /// Waits up to `timeout` until less than a full commit is queued, or removals make up less than half of the queue.
-    /// So removals and writes each get half of the commits of a backend that is behind. Returns false on a timeout.
-    /// Returns true at once when the backend accepts no more changes, because the queue would never shrink.
-    pub(crate) fn has_room_for_removals(&self, timeout: Duration) -> bool {
-        let mut control = self.shared.control.lock();
-        let is_full = |control: &mut Control| {
-            // On a full disk they would only take the room of the entries that can free space.
-            let have_their_share = 2 * control.removal_share >= control.queued_share || self.is_stalled();
-            have_their_share && self.options.fills_commit(control) && control.refusal().is_ok()
-        };
-        let waited = self.shared.progress.wait_while_for(&mut control, is_full, timeout);
-        !waited.timed_out()
-    }
-
-    /// Whether removals wait for a commit.
-    pub(crate) fn has_queued_removals(&self) -> bool {
-        self.shared.control.lock().removal_share > 0
-    }
-
-    /// Like [`Backend::flush`], without waiting.
-    pub(crate) fn commit_soon(&self) {
-        let mut control = self.shared.control.lock();
-        control.flush_to = control.pushed;
-        drop(control);
-        self.shared.wake();
-    }
-
-    /// Waits up to 100 ms for a commit by the backend thread. Without a thread, makes the next commit itself.
-    fn await_commit(&self, control: &mut MutexGuard<'_, Control>) -> Result<(), Error> {
-        // In a simulation, the log is synced by the thread that would wait here.
-        let is_stepped = matches!(self.worker, Worker::Stepped(_));
-        if control.awaits_log() && (control.log.has_failed || is_stepped) {
-            return Err(Error::AheadOfLog);
-        }
-        match &self.worker {
-            Worker::Thread(_) => {
-                self.shared.work.notify_one();
-                self.shared.progress.wait_for(control, Duration::from_millis(100));
-            }
-            Worker::Stepped(committer) => MutexGuard::unlocked(control, || {
-                committer.lock().as_mut().map(Committer::step);
-            }),
-        }
-        Ok(())
-    }
-
     /// Makes one commit, for a backend without a thread. Returns false if nothing is queued.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn commit_step(&self) -> Result<bool, Error> {
@@ -563,25 +422,6 @@ impl Backend {
     pub fn view(&self) -> Result<View, Error> {
         let published = self.shared.current.load_full().ok_or(Error::Closed)?;
         Ok(View::new(published, self.shared.clone()))
-    }
-
-    /// Makes everything durable that was pushed before the call. Waits for the log, but returns [`Error::DiskFull`]
-    /// instead of waiting for space.
-    pub fn flush(&self) -> Result<Durable, Error> {
-        let mut control = self.shared.control.lock();
-        let target = control.pushed;
-        control.flush_to = control.flush_to.max(target);
-        while control.durable < target {
-            control.refusal()?;
-            if self.is_stalled() {
-                return Err(Error::DiskFull);
-            }
-            self.await_commit(&mut control)?;
-        }
-        Ok(Durable {
-            last: control.applied,
-            last_but_one: control.applied_before,
-        })
     }
 
     pub fn durable(&self) -> Durable {
@@ -678,29 +518,5 @@ impl Backend {
 impl Drop for Backend {
     fn drop(&mut self) {
         self.stop(Stop::Abandon);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commits_grow_with_the_file() {
-        let options = Options {
-            commit_bytes: 2 << 20,
-            ..Options::default()
-        };
-        let fills = |in_use_gib: u64, queued_mib: usize| {
-            options.fills_commit(&Control {
-                in_use: in_use_gib << 30,
-                queued_share: queued_mib << 20,
-                queued_bytes: queued_mib << 20,
-                ..Control::default()
-            })
-        };
-        assert!(!fills(0, 1) && fills(0, 2) && fills(7, 2));
-        assert!(!fills(32, 15) && fills(32, 16));
-        assert!(fills(4096, 128), "half of what may be pending");
     }
 }
