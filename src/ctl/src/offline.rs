@@ -15,6 +15,8 @@ use crate::snapshot::{Format, table};
 /// How often `repair` looks for what a change has revealed: once for each kind of change, and once more.
 const ROUNDS: usize = 8;
 
+const ETCD_DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
 #[derive(Debug, Args)]
 struct DirFlags {
     /// The member's --data-dir
@@ -128,6 +130,17 @@ impl ToEtcd {
             "member {} of cluster {}, at revision {}",
             written.member, written.cluster, written.revision
         ));
+        // A quarter more, for new revisions and for the pages that etcd's commits copy.
+        let quota = (written.database_bytes + written.database_bytes / 4).next_multiple_of(1 << 20);
+        let need = format!(
+            "etcd's database has {} bytes, so etcd needs --quota-backend-bytes={quota} or more",
+            written.database_bytes
+        );
+        if quota > ETCD_DEFAULT_QUOTA_BYTES {
+            output.warn(need);
+        } else {
+            output.line(need);
+        }
         if written.members > 1 {
             output.line(format_args!(
                 "run this on each of the {} members, and then start etcd on them",

@@ -33,6 +33,7 @@ use anyhow::{Context, anyhow, bail};
 use quorate_etcdfile::snapshot;
 use quorate_raft::snapshot::founding_membership;
 use quorate_store::backend::Applied;
+use quorate_store::backend::Format;
 use quorate_store::tables::v2::Tree;
 use quorate_store::{Applier, HashKv, Received, Restorer, Store, SystemTables};
 use quorate_types::proto::quorate::ClusterInit;
@@ -397,7 +398,14 @@ pub(crate) struct Filled {
 }
 
 fn open(file: &Path) -> anyhow::Result<(Store, Applier)> {
-    Ok(Store::open(file, quorate_store::Options::default(), Box::new(()))?)
+    open_new(file, quorate_store::Options::default())
+}
+
+/// In the newest format, because data that fitted into their quota may take several times as much in format 1.
+fn open_new(file: &Path, options: quorate_store::Options) -> anyhow::Result<(Store, Applier)> {
+    let (store, applier) = Store::open(file, options, Box::new(()))?;
+    store.set_format(Format::Pieces);
+    Ok((store, applier))
 }
 
 fn finish(restorer: Restorer, cluster: ClusterInit, tables: SystemTables) -> anyhow::Result<Received> {

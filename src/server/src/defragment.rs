@@ -21,12 +21,18 @@ const MEMBER_DELAY: Duration = Duration::from_secs(10);
 const COOLDOWN_FACTOR: u32 = 20;
 const COOLDOWN_MIN: Duration = Duration::from_secs(60);
 /// Pause after a failed defragmentation. Most fail because the disk has no room for a copy.
-const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Defragments on a client's request. Unlike etcd, the member serves meanwhile. As in etcd, the defragmentation runs to
 /// its end even if the client cancels the call.
 pub async fn on_request(member: &Arc<Member>) -> Result<(), Status> {
     run(member, !member.limits.not_serving_in_defrag).await
+}
+
+/// The health service keeps reporting "serving", because all members may decide to defragment within seconds of each
+/// other.
+pub async fn while_serving(member: &Arc<Member>) -> Result<(), Status> {
+    run(member, true).await
 }
 
 /// Defragments a file that nears the quota because of free pages. Runs until the future is dropped.
@@ -53,9 +59,7 @@ pub async fn below_quota(member: Arc<Member>) {
             "free pages nearly fill the quota; defragmenting"
         );
         let begun = Instant::now();
-        // The health service keeps reporting "serving", because all members may defragment within seconds of each
-        // other.
-        let rest = match run(&member, true).await {
+        let rest = match while_serving(&member).await {
             Ok(()) => (begun.elapsed() * COOLDOWN_FACTOR).max(COOLDOWN_MIN),
             Err(_) => RETRY_INTERVAL,
         };
@@ -131,7 +135,7 @@ mod tests {
             let sizes = Sizes {
                 total_bytes,
                 in_use_bytes,
-                pending_bytes: 0,
+                ..Sizes::default()
             };
             is_needed(sizes, 1000)
         };

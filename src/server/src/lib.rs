@@ -11,6 +11,7 @@
 //! * `standby` — whether a standby is complete and current;
 //! * `member_changes` — changes of the cluster's membership;
 //! * `auto_compaction` — automatic compaction; `defragment` — defragmentation, on request and automatic;
+//! * `store_format` — the format in which the member writes its store;
 //! * `quota` — refuses writes beyond the quotas of backend and memory; `tenants` — the limits of prefixes and users.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -28,6 +29,7 @@ mod quota;
 mod request_limits;
 mod run;
 mod standby;
+mod store_format;
 mod tenants;
 
 pub use entrypoint::exec_named_program;

@@ -103,6 +103,8 @@ pub struct Durable {
 pub struct Sizes {
     /// The part of `total_bytes` that a defragmentation would keep. Both are as of the last commit.
     pub in_use_bytes: u64,
+    /// What `in_use_bytes` would be in format 1, which does not compress.
+    pub plain_in_use_bytes: u64,
     /// Space that the file occupies on the disk.
     pub total_bytes: u64,
     /// Rows held in memory, because they are not in the file yet or an open View is older than their commit.
@@ -199,7 +201,8 @@ impl Backend {
             control: Mutex::new(Control {
                 applied,
                 applied_before,
-                format: placement.format(),
+                wanted_format: placement.format(),
+                file_format: placement.format(),
                 ..Control::default()
             }),
             work: Condvar::new(),
@@ -362,16 +365,17 @@ impl Backend {
     /// Chooses the format for what is written from now on. Until then, that is the format of the file. The next commit
     /// raises the file's format in place. Only a new file lowers it, as from a defragmentation.
     pub fn set_format(&self, format: Format) {
-        self.shared.control.lock().format = format;
+        self.shared.control.lock().wanted_format = format;
     }
 
     pub(crate) fn wanted_format(&self) -> Format {
-        self.shared.control.lock().format
+        self.shared.control.lock().wanted_format
     }
 
-    /// The format of the file, as of the last commit.
-    pub fn format(&self) -> Result<Format, Error> {
-        Ok(self.image()?.metadata().placement.format())
+    /// The format that the file has, or gets with the next commit.
+    pub fn format(&self) -> Format {
+        let control = self.shared.control.lock();
+        control.file_format.max(control.wanted_format)
     }
 
     /// Lets the backend commit the entries that the log has synced.
@@ -443,11 +447,13 @@ impl Backend {
     }
 
     pub fn sizes(&self) -> Sizes {
-        let (needed, total_bytes) = self.shared.current.load().as_ref().map_or((0, 0), |published| {
-            (published.tables.metadata.size.in_use, published.allocated)
+        let published = self.shared.current.load();
+        let (needed, total_bytes) = published.as_ref().map_or_else(Default::default, |published| {
+            (published.tables.metadata.size, published.allocated)
         });
         Sizes {
-            in_use_bytes: (size::EMPTY + needed).min(total_bytes),
+            in_use_bytes: (size::EMPTY + needed.in_use).min(total_bytes),
+            plain_in_use_bytes: size::EMPTY + needed.plain_in_use,
             total_bytes,
             pending_bytes: self.shared.pending.bytes() as u64,
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 pub use self::class::{
     AUTH_KNOWN, COPIES_SENT, CUTOVERS_KNOWN, DOWNGRADES_KNOWN, Effect, FIRST_LEVEL, FOUNDERS_KNOWN, LEAVES_GRANTED,
-    LEVEL_MAX, LIMITS_KNOWN, Op, STANDBYS_KNOWN, TOKENS_BOUND, V2_KNOWN, level_of,
+    LEVEL_MAX, LIMITS_KNOWN, Op, PIECES_KNOWN, STANDBYS_KNOWN, TOKENS_BOUND, V2_KNOWN, level_of,
 };
 pub use self::principal::Principal;
 pub use self::quick::is_quick;

@@ -286,9 +286,9 @@ impl Store {
         self.root.current.load().backend.set_format(format);
     }
 
-    /// The format that the file has now.
-    pub fn format(&self) -> Result<Format, Error> {
-        Ok(self.root.current.load().backend.format()?)
+    /// The format that the file has, or gets with the next commit.
+    pub fn format(&self) -> Format {
+        self.root.current.load().backend.format()
     }
 
     /// The disk is short of space. The caller should refuse requests that make the store grow.

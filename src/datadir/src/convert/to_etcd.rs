@@ -54,6 +54,8 @@ pub struct Written {
     pub member: MemberId,
     pub members: usize,
     pub revision: i64,
+    /// The size of etcd's database, which is what etcd compares with its quota.
+    pub database_bytes: u64,
     /// Only etcd 3.4 and 3.5 start with them.
     pub has_v2_data: bool,
 }
@@ -161,7 +163,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         members = vec![own];
     }
     let sizes = store.sizes();
-    check_space(swap.root(), sizes.in_use_bytes * 3 / 2 + SPARE_BYTES)?;
+    check_space(swap.root(), sizes.plain_in_use_bytes * 3 / 2 + SPARE_BYTES)?;
     // A store that was restored has the term 0, which etcd takes for a missing one.
     let term = applied.term.max(1);
     let state = RaftState {
@@ -189,7 +191,8 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         removed = tables.removed.clone();
     };
     let database = snap.join("db");
-    write_database(store, adjust, &database).with_context(|| format!("write {}", database.display()))?;
+    let written = write_database(store, adjust, &database);
+    let database_bytes = written.with_context(|| format!("write {}", database.display()))?;
     let v2 = v2_store::of(store, &members, &removed);
     let (name, snapshot) = state.snapshot_file(v2.json);
     for (path, content) in [(snap.join(name), snapshot), (log.join(SEGMENT), state.segment())] {
@@ -201,6 +204,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         member: record.member,
         members: members.len(),
         revision: store.revision().0,
+        database_bytes,
         has_v2_data: v2.has_client_data,
     }))
 }
@@ -219,10 +223,12 @@ fn refuse_running(member: &Member) -> Result<()> {
     Ok(())
 }
 
-fn write_database(store: &Store, adjust: impl FnOnce(&mut Tables), path: &Path) -> Result<()> {
+/// Returns the file's size.
+fn write_database(store: &Store, adjust: impl FnOnce(&mut Tables), path: &Path) -> Result<u64> {
     let file: fs::File = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let mut out = BufWriter::new(&file);
     export::write_for_etcd(store, adjust, &mut out)?;
     out.flush()?;
-    Ok(file.sync_all()?)
+    file.sync_all()?;
+    Ok(file.metadata()?.len())
 }

@@ -240,6 +240,7 @@ impl Findings {
         self.fact("keys", store.live_keys());
         self.fact("v2 index", store.v2(|tree| tree.index()));
         self.fact("store bytes", store.sizes().total_bytes);
+        self.fact("store format", store.format() as u32);
         self.fact("last applied entry", store.durable().last.index);
         let names: Vec<_> = store.members().into_iter().map(|member| member.name).collect();
         self.fact("members", names.join(", "));

@@ -5,7 +5,7 @@ use super::stop_signals::{Events, StopReason};
 use super::{stop_wait, systemd, watch_hub};
 use crate::integrity::{periodic_check, quarantine};
 use crate::member::Member;
-use crate::{access, auto_compaction, defragment, quota};
+use crate::{access, auto_compaction, defragment, quota, store_format};
 use quorate_config::{COMPACT_HASH_CHECK, Config};
 use signal_hook::consts::SIGTERM;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ pub(super) async fn serve(
     events: &mut Events,
     copy: quarantine::PendingCopy,
 ) -> StopReason {
+    store_format::choose(member);
     frontend.state.ready(member.clone());
     member.handshake.serves.store(true, Ordering::Relaxed);
     frontend.gate.open();
@@ -35,6 +36,7 @@ pub(super) async fn serve(
     tasks.spawn(access::background::run(member.clone()));
     tasks.spawn(crate::tenants::flags::replicate(member.clone()));
     tasks.spawn(defragment::below_quota(member.clone()));
+    tasks.spawn(store_format::follow_cluster(member.clone()));
     if config.auto_disarm_nospace {
         tasks.spawn(quota::auto_disarm(member.clone()));
     }

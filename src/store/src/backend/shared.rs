@@ -91,7 +91,9 @@ pub(super) struct Control {
     pub applied_before: Applied,
     pub log: SyncedLog,
     /// See [`super::Backend::set_format`].
-    pub format: Format,
+    pub wanted_format: Format,
+    /// The format that the file has, or gets with the commit in progress.
+    pub file_format: Format,
     pub prune: bool,
     /// The first failed read of the file. redb serves nothing after an I/O error, so this ends the backend.
     pub read_failure: Option<Error>,

@@ -15,7 +15,7 @@ pub const FIRST_LEVEL: u32 = 1;
 ///
 /// An older member can't decode a new kind of command, and drops a new field of an old one. So a new kind or field gets
 /// a new level, and is proposed only after all members have reported that level.
-pub const LEVEL_MAX: u32 = LIMITS_KNOWN;
+pub const LEVEL_MAX: u32 = PIECES_KNOWN;
 
 /// The feature level of the commands that change v2 keys.
 pub const V2_KNOWN: u32 = 2;
@@ -46,6 +46,9 @@ pub const CUTOVERS_KNOWN: u32 = 9;
 
 /// The feature level of members that enforce limits at apply, and record which user has a lease.
 pub const LIMITS_KNOWN: u32 = 10;
+
+/// The feature level of members that open a store of format 2. No command needs it.
+pub const PIECES_KNOWN: u32 = 11;
 
 /// The feature level that a member needs to apply this command.
 pub fn level_of(command: &Command) -> u32 {

@@ -112,7 +112,7 @@ fn a_file_is_raised_in_place_and_lowered_by_a_defragmentation() {
     both(&mut member, Member::work);
     assert_eq!(member.format_in_superblock(), 2);
     let mut member = member.restart();
-    assert_eq!(member.store.format().unwrap(), Format::Pieces);
+    assert_eq!(member.store.format(), Format::Pieces);
     let whole_bytes = both(&mut member, Member::work);
     let mixed_bytes = member.store.quota_used_bytes();
     member.store.defragment().unwrap();
@@ -163,7 +163,7 @@ fn a_snapshot_gets_the_format_of_its_receiver() {
             incoming.push(piece).unwrap();
         }
         applier.install(incoming.finish().unwrap()).unwrap();
-        assert_eq!(store.format().unwrap(), kept);
+        assert_eq!(store.format(), kept);
         assert_eq!(dump(&store), dump(&sender.store));
     }
 }
@@ -181,7 +181,7 @@ fn a_change_of_the_format_by_a_defragmentation_survives_power_loss() {
         let mut swap = FileSwap::begin(&member.location, dump(&member.store));
         member.store.set_format(to);
         member.store.defragment().unwrap();
-        assert_eq!(member.store.format().unwrap(), to);
+        assert_eq!(member.store.format(), to);
         swap.go_on(&member.store, &mut member.applier, &mut member.workload);
         drop(member);
         swap.survives_power_loss();

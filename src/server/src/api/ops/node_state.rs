@@ -209,7 +209,7 @@ impl NodeState for State {
     }
 
     fn storage_version(&self) -> Option<String> {
-        self.cluster_version()
+        self.member().map(|member| format!("{}.0", member.storage_version()))
     }
 
     fn membership(&self) -> Option<Membership> {

@@ -1,9 +1,10 @@
-//! Downgrades: etcd's members write their files in an older format before an older release takes over. The files of
-//! this node need no change, so a downgrade only lowers the cluster's version, which clients and tools look at. It ends
-//! when it is cancelled, because no member of this release ever reports an older version.
+//! Downgrades: as in etcd, the members write their files in an older format before an older release takes over, see
+//! [`crate::store_format`]. A downgrade also lowers the cluster's version, which clients and tools look at. It ends only
+//! when it is cancelled, because all releases report the same version of etcd.
 
 use super::{decode_command, reply};
 use crate::member::Member;
+use crate::store_format;
 use bytes::Bytes;
 use quorate_edge::rpc::{Caller, Method, Reply};
 use quorate_store::command::{Command, DOWNGRADES_KNOWN};
@@ -29,6 +30,7 @@ pub async fn downgrade(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
             let target = minor_version(&request.version).ok_or(Error::DowngradeVersionFormat)?;
             member.linearize().await?;
             check(target, member.store.downgrade_target().as_deref())?;
+            store_format::check_downgrade(member)?;
             format!("{}.{}", target.0, target.1)
         }
         DowngradeAction::Cancel => {
