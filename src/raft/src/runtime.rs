@@ -46,11 +46,14 @@ pub(crate) async fn blocking_io<T: Send + 'static>(
 /// Runs `work`, which may wait for the disk or take long. Another thread runs the other tasks meanwhile, so that
 /// heartbeats continue.
 ///
-/// This is only for rare work; frequent work awaits [`blocking_io`]. Each call here asks for a thread and does not wait
+/// This is only for rare work; frequent work awaits `blocking_io`. Each call here asks for a thread and does not wait
 /// for it, so a series of calls starts hundreds on a busy machine, and each keeps about 1 MiB in its own heap.
-pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
+pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(|| {
+            quorate_store::allow_file_reads();
+            work()
+        }),
         // A simulation has one thread, and its time stands still meanwhile.
         _ => work(),
     }

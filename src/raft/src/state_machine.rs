@@ -201,10 +201,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
-        let snapshot = match self.transfers.interrupted_image() {
-            Some(image) => snapshot_of(image)?,
-            None => durable_snapshot(&self.store)?,
-        };
+        // It reads the membership from the file.
+        let snapshot = blocking(|| match self.transfers.interrupted_image() {
+            Some(image) => snapshot_of(image),
+            None => durable_snapshot(&self.store),
+        })?;
         Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
     }
 }

@@ -115,6 +115,10 @@ pub struct Plan {
     pub responses: usize,
     /// Watch events queued for all clients together. The watch hub's own input queue has the same limit.
     pub events: usize,
+    /// Pieces of lists that are read before their clients want them.
+    pub read_ahead: usize,
+    /// Number of threads that read uncached values, not bytes. A disk reaches its rate only with many reads in flight.
+    pub readers: usize,
     /// Number of connections with one request each, not bytes.
     pub connections: usize,
 }
@@ -150,6 +154,9 @@ impl Plan {
             requests: share(16, 4, 256),
             responses: share(8, 8, 256),
             events: share(16, 4, 64),
+            read_ahead: usize::try_from((limit.bytes / 256).clamp(MIB / 4, 16 * MIB)).unwrap_or(usize::MAX),
+            // Each thread keeps about 1 MiB in its own heap.
+            readers: (limit.bytes / (32 * MIB)).clamp(4, 16) as usize,
             // Idle connections may take three quarters of the memory, because a member may have many clients and little
             // else.
             connections: usize::try_from((limit.bytes / 4 * 3).saturating_sub(8 * MIB) / CONNECTION_BYTES)

@@ -4,6 +4,7 @@
 //! * `entrypoint` — starts the program that the command of a container names;
 //! * `run` — start and stop, in order;
 //! * `member` — the state that request handlers share; `request_limits` — their settings;
+//! * `readers` — the threads that read uncached values for request handlers;
 //! * `access` — authentication and authorization;
 //! * `api` — the gRPC services, the v2 API, the console and the HTTP endpoints;
 //! * `hanging_disks` — what a member refuses while a disk hangs;
@@ -26,6 +27,7 @@ mod integrity;
 mod member;
 mod member_changes;
 mod quota;
+mod readers;
 mod request_limits;
 mod run;
 mod standby;

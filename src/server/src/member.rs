@@ -4,6 +4,7 @@
 use crate::access::authentication::Users;
 use crate::quota::NospaceProposal;
 use crate::quota::memory::MemoryQuota;
+use crate::readers::Readers;
 use crate::request_limits::RequestLimits;
 use crate::tenants::Tenants;
 use quorate_cluster::bootstrap::Identity;
@@ -99,6 +100,7 @@ pub struct Member {
     writes: Budget,
     /// Memory for the keepalives that wait on streams with many leases, in bytes.
     pub keepalive_bytes: Semaphore,
+    pub readers: Arc<Readers>,
     /// Permits for long range reads, which run on the blocking pool.
     pub large_reads: Arc<Semaphore>,
     /// Permits for calls of the service `Inspect` that ask other members.
@@ -133,6 +135,7 @@ impl Member {
         limits: RequestLimits,
         mut users: Users,
         monitoring: Monitoring,
+        readers: Readers,
         plan: &Plan,
     ) -> Self {
         users.tokens.bind_to(node.clone(), handshake.clone());
@@ -161,6 +164,7 @@ impl Member {
             memory: Budget::new(plan.responses),
             writes: Budget::new(plan.writes),
             keepalive_bytes: Semaphore::new(KEEPALIVE_BYTES),
+            readers: Arc::new(readers),
             large_reads,
             inspections: Arc::new(Semaphore::new(INSPECTIONS)),
             defragmentation: Arc::default(),

@@ -146,6 +146,8 @@ fn run(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("serve")
         .on_thread_park(move || reclaim_memory::when_idle(limit))
+        // Only workers call this; the threads of the blocking pool may read.
+        .on_thread_unpark(quorate_store::forbid_file_reads)
         .enable_all()
         .build()
         .context("start the runtime")?;

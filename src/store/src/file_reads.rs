@@ -16,6 +16,18 @@ pub fn without_file_reads<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
+/// From now on this thread must not read the store's file. For the workers of an async runtime.
+pub fn forbid_file_reads() {
+    if cfg!(debug_assertions) {
+        ARE_FORBIDDEN.set(true);
+    }
+}
+
+/// For a worker that has handed its tasks over to another thread.
+pub fn allow_file_reads() {
+    ARE_FORBIDDEN.set(false);
+}
+
 /// Restores the flag after a panic too, because a simulation catches that and goes on in the same thread.
 struct Restore(bool);
 

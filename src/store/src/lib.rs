@@ -47,7 +47,7 @@ pub use apply::{Applier, ApplyEnd, MissingValues};
 pub use backend::Applied;
 pub use error::Error;
 pub use event::EventSink;
-pub use file_reads::without_file_reads;
+pub use file_reads::{allow_file_reads, forbid_file_reads, without_file_reads};
 pub use state::Options;
 pub use state::footprint::Footprint;
 pub use state::hash_kv::HashKv;
@@ -55,9 +55,9 @@ pub use state::receive_snapshot::{Incoming, Received};
 #[cfg(any(test, feature = "testing"))]
 pub use stepper::Stepper;
 pub use store::{
-    Contents, FEED_PART_BYTES, Feed, FeedSink, FeedStart, Image, MemoryDemand, PartialRange, Piece, RangeResult,
-    ReadPace, Reservation, ReservedMemory, RestoredLease, Restorer, Selection, Store, StoredVersion, SystemTables,
-    TxnResult, VIEW_BYTES_MAX,
+    Contents, DetachedPiece, FEED_PART_BYTES, Feed, FeedSink, FeedStart, Image, MemoryDemand, PartialRange, Piece,
+    RangeResult, ReadPace, Reservation, ReservedMemory, RestoredLease, Restorer, Selection, Store, StoredVersion,
+    SystemTables, TxnResult, VIEW_BYTES_MAX,
 };
 pub use tables::batch_dedup::Origin;
 pub use tables::leases::LeaseInfo;

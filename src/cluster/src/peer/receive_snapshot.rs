@@ -159,7 +159,7 @@ async fn begin(arrival: &IncomingSnapshot, guard: &SlotGuard) -> Result<Incoming
     let deadline = Instant::now() + REPLACE_TIMEOUT;
     loop {
         // This creates a file, so it blocks.
-        if let Some(incoming) = tokio::task::block_in_place(|| arrival.begin())? {
+        if let Some(incoming) = quorate_raft::runtime::blocking(|| arrival.begin())? {
             return Ok(incoming);
         }
         if Instant::now() > deadline || guard.was_replaced() {

@@ -77,6 +77,8 @@ impl RaftRuntime {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
             .thread_name("raft")
+            // Only workers call this; the threads of the blocking pool may read.
+            .on_thread_unpark(quorate_store::forbid_file_reads)
             .enable_all()
             .build()
             .map_err(StartError::Runtime)?;

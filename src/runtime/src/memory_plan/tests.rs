@@ -51,15 +51,18 @@ fn the_shares_leave_room_for_the_rest() {
             requests,
             responses,
             events,
+            read_ahead,
+            readers,
             connections,
         } = Plan::new(limit);
         let caches = (values + pages + log) as u64;
-        let all = caches + (commit + pending + writes + requests + responses + 2 * events) as u64;
+        let all = caches + (commit + pending + writes + requests + responses + 2 * events + read_ahead) as u64;
         assert!(caches <= limit.bytes * 15 / 100, "{caches} of {mib} MiB");
         assert!(all <= limit.bytes * 6 / 10, "{all} of {mib} MiB");
         assert!(caches + (state + v2_history) as u64 <= limit.bytes * 6 / 10);
         assert!(v2_keys < state && v2_keys as u64 > limit.bytes / 5);
         assert!(2 * commit <= pages);
+        assert!(readers as u64 <= mib / 16);
         assert!(16 * entries as u64 <= limit.bytes / 64);
         assert!(
             connections as u64 >= 16 * mib,

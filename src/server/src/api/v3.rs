@@ -14,6 +14,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod range;
+mod range_pieces;
 mod read_ahead;
 mod reflection;
 mod replication;

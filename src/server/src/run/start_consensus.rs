@@ -10,6 +10,7 @@ use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
 use crate::api::v3;
 use crate::member::{Member, Monitoring};
+use crate::readers::Readers;
 use crate::request_limits::RequestLimits;
 use anyhow::Context;
 use quorate_cluster::bootstrap::Prepared;
@@ -81,6 +82,7 @@ impl Starting {
         if let Some(audit) = self.observers.activity.audit() {
             audit.set_identity(record.history.lineage, true);
         }
+        let readers = Readers::new(&self.plan).context("start the threads that read values")?;
         let hub: Arc<OnceLock<Hub>> = Arc::default();
         let Files {
             store,
@@ -155,6 +157,7 @@ impl Starting {
                 log: self.observers.log,
                 certificates: self.certificates,
             },
+            readers,
             &self.plan,
         );
         let member = Arc::new(member);

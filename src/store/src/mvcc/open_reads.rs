@@ -39,6 +39,13 @@ impl OpenReads {
     }
 }
 
+/// Needs no index lock, because the original keeps the revision readable.
+impl Clone for Pin {
+    fn clone(&self) -> Self {
+        self.reads.pin(self.revision)
+    }
+}
+
 impl Drop for Pin {
     fn drop(&mut self) {
         let mut reads = self.reads.by_revision.lock();

@@ -1,14 +1,14 @@
 //! The response to a range request. It knows its size before any value is read, and is handed out in pieces. So a large
 //! range needs memory for one piece and not for the whole result.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_types::Revision;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use crate::backend::{RowId, View};
+use super::range_piece::{DetachedPiece, Piece, PieceReader};
+use crate::backend::View;
 use crate::error::Error;
 use crate::mvcc::SLICE_KEYS;
 use crate::mvcc::index::Resume;
@@ -18,11 +18,12 @@ use crate::mvcc::range_scan::{Item, Items, RangeScan};
 use crate::mvcc::version::Version;
 use crate::state::Shared;
 
-/// Only a piece of up to this many pairs evicts cached values for those that it reads from the file, because a large
-/// scan would evict everything else.
+/// Only a result of up to this many pairs evicts cached values for those that it reads from the file, because a list
+/// would evict everything else.
 const CACHE_PAIRS_MAX: usize = 16;
 
 /// Keeps the data available that a response has yet to read.
+#[derive(Clone)]
 pub(crate) enum Hold {
     /// The response reads nothing more.
     Nothing,
@@ -55,29 +56,6 @@ enum Source {
     Held { next: usize },
     /// The pairs are read from the index again, starting here.
     Index { from: Resume },
-}
-
-/// The pairs of one piece: a part of those in memory, or pairs just read from the index.
-pub struct Piece {
-    read: Option<Items>,
-    part: Range<usize>,
-    bytes: usize,
-    /// The cached values. As long as `part`, or empty if the response shows no values.
-    known: Vec<Option<Bytes>>,
-    /// Rows to read from the backend, ordered by id, each with its position in `part`.
-    missing: Vec<(RowId, usize)>,
-}
-
-impl Piece {
-    /// Encoded size of the piece.
-    pub fn encoded_len(&self) -> usize {
-        self.bytes
-    }
-
-    /// How many values have to be read from the backend to encode this piece.
-    pub fn reads(&self) -> usize {
-        self.missing.len()
-    }
 }
 
 impl RangeResult {
@@ -137,26 +115,27 @@ impl RangeResult {
 
     /// Encodes a piece of this result as `kvs` fields. Reads the values that are not cached from the backend.
     pub fn encode(&self, piece: &Piece) -> Result<Bytes, Error> {
-        let shape = &self.scan.shape;
-        let (items, list) = self.pairs(piece);
-        let mut out = Vec::with_capacity(piece.bytes);
-        let mut blanks = Vec::with_capacity(piece.missing.len());
-        for (at, item) in list.iter().enumerate() {
-            let key = items.key(item);
-            let version = shape.shown(item.version);
-            match piece.known.get(at) {
-                None => pair::put_kvs(&mut out, key, &version, b""),
-                Some(Some(value)) => pair::put_kvs(&mut out, key, &version, value),
-                Some(None) => blanks.push((at, pair::put_kvs_blank(&mut out, key, &version))),
+        self.reader(piece).encode()
+    }
+
+    /// Frees a piece from this result, so that another thread can encode it while the caller takes the next ones.
+    pub fn detach(&self, mut piece: Piece) -> DetachedPiece {
+        let items = piece.read.take().unwrap_or_else(|| {
+            let all = &self.scan.items;
+            let mut own = Items::default();
+            for item in &all.list[piece.part.clone()] {
+                own.push(all.key(item), item.version);
             }
+            own
+        });
+        piece.part = 0..items.list.len();
+        DetachedPiece {
+            items,
+            piece,
+            shared: self.shared.clone(),
+            shape: self.scan.shape.clone(),
+            hold: self.hold.clone(),
         }
-        self.read(piece, |at, value| {
-            // `blanks` is sorted by position.
-            if let Ok(found) = blanks.binary_search_by_key(&at, |(at, _)| *at) {
-                out[blanks[found].1.clone()].copy_from_slice(value);
-            }
-        })?;
-        Ok(out.into())
     }
 
     /// At most `max_pairs` more pairs, as messages. Empty at the end.
@@ -178,7 +157,8 @@ impl RangeResult {
                 pair::key_value(key, &shape.shown(item.version), known(at))
             })
             .collect();
-        self.read(&piece, |at, value| out[at].value = Bytes::copy_from_slice(value))?;
+        let reader = self.reader(&piece);
+        reader.read(|at, value| out[at].value = Bytes::copy_from_slice(value))?;
         Ok(out)
     }
 
@@ -248,6 +228,7 @@ impl RangeResult {
             bytes,
             known: Vec::new(),
             missing: Vec::new(),
+            may_evict: self.scan.len_returned() <= CACHE_PAIRS_MAX,
         };
         if !self.scan.shape.keys_only() {
             self.recall(&mut piece);
@@ -283,41 +264,13 @@ impl RangeResult {
         (items, &items.list[piece.part.clone()])
     }
 
-    /// Passes each value that was not cached to `take`, with the position of its pair in the piece. The value is only
-    /// borrowed, so `take` makes the only copy.
-    fn read(&self, piece: &Piece, mut take: impl FnMut(usize, &[u8])) -> Result<(), Error> {
-        if piece.missing.is_empty() {
-            return Ok(());
-        }
-        let (_, list) = self.pairs(piece);
-        let ids: Vec<RowId> = piece.missing.iter().map(|(id, _)| *id).collect();
-        let fresh;
-        let view = match &self.hold {
-            Hold::View(view) => view,
-            Hold::Pin { .. } | Hold::Nothing => {
-                fresh = self.shared.backend.view()?;
-                &fresh
-            }
-        };
-        let may_evict = list.len() <= CACHE_PAIRS_MAX;
-        let mut odd: Option<RowId> = None;
-        view.values(&ids, |nth, value| {
-            let (id, at) = piece.missing[nth];
-            if value.len() != list[at].version.value_len as usize {
-                odd = Some(id);
-                return;
-            }
-            if self.shared.values.missed(id, value.len()) || may_evict {
-                self.shared.values.insert(id, Bytes::copy_from_slice(value), 0);
-            }
-            take(at, value);
-        })?;
-        match odd {
-            Some(id) => Err(Error::Corrupt {
-                what: "value",
-                name: format!("revision {}.{}", id.main, id.sub),
-            }),
-            None => Ok(()),
+    fn reader<'p>(&'p self, piece: &'p Piece) -> PieceReader<'p> {
+        PieceReader {
+            piece,
+            items: piece.read.as_ref().unwrap_or(&self.scan.items),
+            shared: &self.shared,
+            shape: &self.scan.shape,
+            hold: &self.hold,
         }
     }
 }

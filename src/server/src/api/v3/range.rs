@@ -2,6 +2,7 @@
 
 use super::chunked_response::{ChunkedResponse, WHOLE_BYTES};
 use super::decode_command;
+use super::range_pieces::{PieceSize, RangePieces};
 use crate::access;
 use crate::member::Member;
 use bytes::{Bytes, BytesMut};
@@ -10,10 +11,11 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, k
 use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
 use quorate_runtime::memory_budget::Reserved;
 use quorate_store::command::Principal;
-use quorate_store::{Piece, RangeResult, ReadPace, Selection, validate};
+use quorate_store::{RangeResult, ReadPace, Selection, validate};
 use quorate_telemetry::activity::scope;
 use quorate_telemetry::latency::record;
 use quorate_types::error::transport;
+use quorate_types::proto::etcdserverpb::compare::CompareTarget;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{self as pb, range_request::SortOrder, range_request::SortTarget};
 use quorate_types::proto::mvccpb::KeyValue;
@@ -160,11 +162,14 @@ pub async fn read_only_txn(
         member.linearize().await?;
     }
     let reading = member.counts.requests.read_only_txn();
-    let (result, slot) = if is_short_txn(&request) {
-        (member.store.read_txn(&request)?, None)
-    } else {
+    let (result, slot) = if !is_short_txn(&request) {
         let (result, slot) = run_blocking(member, move |store| store.read_txn(&request)).await?;
         (result, Some(slot))
+    } else if decides_by_values(&request) {
+        let store = member.store.clone();
+        (member.readers.start(move || store.read_txn(&request)).await?, None)
+    } else {
+        (member.store.read_txn(&request)?, None)
     };
     access::confirm(member, principal)?;
     reading.done(true);
@@ -224,6 +229,16 @@ fn is_short_txn(request: &pb::TxnRequest) -> bool {
         && request.success.iter().chain(&request.failure).all(short)
 }
 
+/// Whether the transaction compares values or sorts by them, for which it may have to read the file.
+fn decides_by_values(request: &pb::TxnRequest) -> bool {
+    let compares = |compare: &pb::Compare| compare.target == CompareTarget::Value as i32;
+    let sorts = |op: &pb::RequestOp| match &op.request {
+        Some(Request::RequestRange(range)) => range.sort_target == SortTarget::Value as i32,
+        _ => false,
+    };
+    request.compare.iter().any(compares) || request.success.iter().chain(&request.failure).any(sorts)
+}
+
 /// Appends an element of a TxnResponse's `responses`: a ResponseOp with a RangeResponse, whose header has only the
 /// revision.
 fn push_response_op(parts: &mut ChunkedResponse, range: RangeResult) {
@@ -261,7 +276,7 @@ pub async fn stream(
     if validate::is_filtered(&request) {
         return Err(Error::RangeStreamFilter.into());
     }
-    let (mut result, _held) = loop {
+    let (result, _held) = loop {
         let selected = linearized(member, request.clone(), ReadPace::Streamed).await?;
         if access::confirm(member, &principal).is_ok() {
             break selected;
@@ -273,23 +288,22 @@ pub async fn stream(
     }
     let header = member.header(result.revision);
     let request_bytes = member.limits.request_bytes;
-    let bytes_max = STREAM_BYTES_MAX.min(request_bytes.saturating_mul(2));
-    let mut keys = STREAM_KEYS_FIRST;
+    let mut size = PieceSize {
+        pairs_max: STREAM_KEYS_FIRST,
+        bytes_max: STREAM_BYTES_MAX.min(request_bytes.saturating_mul(2)),
+    };
+    let mut pieces = RangePieces::new(result);
     let mut pace = outgoing.pace();
     loop {
         // Read a piece only when the client has room for some of it.
         let sending = record::sending(0);
         pace.keep(outgoing.ready()).await??;
         drop(sending);
-        let piece = result.next_piece(keys, bytes_max);
-        let held = reserve(member, piece.as_ref().map_or(0, Piece::encoded_len)).await?;
-        let pairs = piece
-            .map(|piece| result.encode(&piece))
-            .transpose()?
-            .unwrap_or_default();
-        let last = result.pairs_left() == 0;
+        let held = reserve(member, pieces.next_len(size)).await?;
+        let pairs = pieces.next(&member.readers, size).await?.unwrap_or_default();
+        let last = pieces.is_finished();
         let (head, tail) = if last {
-            (encode_header(&header), encode_tail(&result))
+            (encode_header(&header), encode_tail(&pieces.result))
         } else {
             (BytesMut::new(), BytesMut::new())
         };
@@ -310,9 +324,9 @@ pub async fn stream(
             return Ok(());
         }
         if len < request_bytes / 2 {
-            keys = keys.saturating_mul(2);
+            size.pairs_max = size.pairs_max.saturating_mul(2);
         } else if len > request_bytes.saturating_mul(2) {
-            keys = (keys / 2).max(1);
+            size.pairs_max = (size.pairs_max / 2).max(1);
         }
     }
 }

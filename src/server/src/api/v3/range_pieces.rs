@@ -1,0 +1,113 @@
+//! Reads the pairs of a range piece by piece. Cached pieces are encoded at once, and the others by [`Readers`].
+//!
+//! The values of a list lie all over the file, so the kernel can't read ahead. With one read at a time, a disk that
+//! needs 1 ms for each would list 1,000 values a second. So while one piece is read, the next ones are read too.
+
+use crate::readers::{Read, Readers};
+use bytes::Bytes;
+use quorate_store::{Piece, RangeResult};
+use quorate_types::Status;
+use std::collections::VecDeque;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Half of the readers of a large member, so that one list leaves threads for gets.
+const PIECES_AHEAD_MAX: usize = 7;
+
+/// The limits of one piece. It has at least one pair.
+#[derive(Clone, Copy)]
+pub struct PieceSize {
+    pub pairs_max: usize,
+    pub bytes_max: usize,
+}
+
+pub struct RangePieces {
+    pub result: RangeResult,
+    /// The next pieces, in order.
+    ahead: VecDeque<Ahead>,
+    /// The piece after those, for which there was no memory.
+    unread: Option<Piece>,
+}
+
+struct Ahead {
+    encoding: Encoding,
+    len: usize,
+    _memory: OwnedSemaphorePermit,
+}
+
+enum Encoding {
+    Done(Bytes),
+    Reading(Read<Bytes>),
+}
+
+impl RangePieces {
+    pub fn new(result: RangeResult) -> Self {
+        Self {
+            result,
+            ahead: VecDeque::new(),
+            unread: None,
+        }
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.ahead.is_empty() && self.unread.is_none() && self.result.pairs_left() == 0
+    }
+
+    /// The length of what [`Self::next`] returns next; 0 at the end.
+    pub fn next_len(&mut self, size: PieceSize) -> usize {
+        if let Some(ahead) = self.ahead.front() {
+            return ahead.len;
+        }
+        self.unread = self.take_unread(size);
+        self.unread.as_ref().map_or(0, Piece::encoded_len)
+    }
+
+    /// The next `kvs` fields. `size` holds for the pieces that are not chosen yet.
+    pub async fn next(&mut self, readers: &Readers, size: PieceSize) -> Result<Option<Bytes>, Status> {
+        let encoding = match self.ahead.pop_front() {
+            Some(ahead) => ahead.encoding,
+            None => match self.take_unread(size) {
+                Some(piece) => self.start(readers, piece)?,
+                None => return Ok(None),
+            },
+        };
+        match encoding {
+            Encoding::Done(bytes) => Ok(Some(bytes)),
+            Encoding::Reading(read) => {
+                self.read_ahead(readers, size)?;
+                read.await.map(Some)
+            }
+        }
+    }
+
+    fn take_unread(&mut self, size: PieceSize) -> Option<Piece> {
+        let unread = self.unread.take();
+        unread.or_else(|| self.result.next_piece(size.pairs_max, size.bytes_max))
+    }
+
+    fn start(&self, readers: &Readers, piece: Piece) -> Result<Encoding, Status> {
+        if piece.reads() == 0 {
+            return Ok(Encoding::Done(self.result.encode(&piece)?));
+        }
+        let piece = self.result.detach(piece);
+        Ok(Encoding::Reading(readers.start(move || piece.encode())))
+    }
+
+    fn read_ahead(&mut self, readers: &Readers, size: PieceSize) -> Result<(), Status> {
+        while self.ahead.len() < PIECES_AHEAD_MAX
+            && let Some(piece) = self.take_unread(size)
+        {
+            let len = piece.encoded_len();
+            let Some(memory) = readers.reserve_ahead(len) else {
+                self.unread = Some(piece);
+                break;
+            };
+            let encoding = self.start(readers, piece)?;
+            self.ahead.push_back(Ahead {
+                encoding,
+                len,
+                _memory: memory,
+            });
+        }
+        Ok(())
+    }
+}
