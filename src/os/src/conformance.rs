@@ -30,6 +30,16 @@ macro_rules! suite {
         }
 
         #[test]
+        fn the_search_for_data_skips_none() {
+            use std::os::unix::fs::FileExt;
+            let file = tempfile::tempfile().unwrap();
+            file.write_all_at(b"data", 3 << 20).unwrap();
+            assert!(next_data(&file, 0).is_some_and(|found| found <= 3 << 20));
+            assert_eq!(next_data(&file, (3 << 20) + 1), Some((3 << 20) + 1));
+            assert_eq!(next_data(&file, (3 << 20) + 4), None);
+        }
+
+        #[test]
         fn write_errors_are_returned() {
             let file = tempfile::NamedTempFile::new().unwrap();
             let read_only = std::fs::File::open(&file).unwrap();

@@ -37,6 +37,11 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     sys::allocate(file, offset, len)
 }
 
+/// The first offset from `offset` on that is not known to lie in a hole. `None` at the end of the file.
+pub fn next_data(file: &File, offset: u64) -> Option<u64> {
+    sys::next_data(file, offset)
+}
+
 /// Drops the file's clean pages from the page cache. The fallback returns [`io::ErrorKind::Unsupported`].
 pub fn evict_from_cache(file: &File) -> io::Result<()> {
     sys::evict_from_cache(file)

@@ -68,6 +68,10 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     }
 }
 
+pub fn next_data(file: &File, offset: u64) -> Option<u64> {
+    rustix::fs::seek(file, rustix::fs::SeekFrom::Data(offset)).ok()
+}
+
 pub fn evict_from_cache(file: &File) -> io::Result<()> {
     Ok(fadvise(file, 0, None, Advice::DontNeed)?)
 }

@@ -55,6 +55,10 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     zero_range(file, offset, len)
 }
 
+pub fn next_data(file: &File, offset: u64) -> Option<u64> {
+    (offset < file.metadata().ok()?.len()).then_some(offset)
+}
+
 pub fn evict_from_cache(_file: &File) -> io::Result<()> {
     unsupported("eviction from the page cache")
 }

@@ -97,6 +97,9 @@ pub struct Plan {
     pub values: usize,
     /// Page cache of the store's file.
     pub pages: usize,
+    /// The part of the store's file that a cold member reads into the kernel's page cache. The kernel evicts it when
+    /// the process needs the memory, so it is no share.
+    pub warm: usize,
     /// The store commits at once when this many bytes of changes are queued.
     pub commit: usize,
     /// Changes that are not yet committed to the store's file. At this limit the apply of further entries waits, and so
@@ -144,6 +147,7 @@ impl Plan {
             v2_history: share(16, 2, u64::MAX / MIB),
             values: share(32, 4, 16),
             pages: 4 * MIB as usize,
+            warm: usize::try_from(limit.bytes / 2).unwrap_or(usize::MAX),
             // redb buffers writes in half of the page cache. Changes beyond that are written early and read again
             // within the same commit.
             commit: share(128, 1, 2),

@@ -38,6 +38,7 @@ mod snapshot_import;
 mod synced_log;
 mod values;
 mod view;
+mod warming;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -264,6 +265,7 @@ impl Backend {
             disk.wait_for_space();
         }
         disk.replenish();
+        warming::start(disk.downgrade(), self.options.warm_bytes);
     }
 
     /// Called when another file has replaced this one. Drops queued changes and commits no more; open Views can still

@@ -43,6 +43,7 @@ fn the_shares_leave_room_for_the_rest() {
             v2_history,
             values,
             pages,
+            warm: _,
             commit,
             pending,
             log,

@@ -178,6 +178,7 @@ impl Starting {
             store.backend.commit_interval = interval;
         }
         store.backend.cache_bytes = plan.pages;
+        store.backend.warm_bytes = plan.warm as u64;
         store.backend.commit_bytes = plan.commit;
         store.backend.pending_bytes_max = plan.pending;
         store.state_bytes = plan.state;

@@ -302,6 +302,7 @@ impl Committer {
         self.shared.disk.load().replenish();
         self.publish()?;
         self.close_replaced();
+        super::warming::start(self.shared.disk.load().downgrade(), self.options.warm_bytes);
         Ok(())
     }
 

@@ -20,8 +20,8 @@ mod file;
 mod layout;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -37,6 +37,11 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
     /// Fills `out` from `offset`. Reading beyond the end is an error.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
+    /// Reads the first data from `offset` on into the page cache, at most as much as `buffer` holds. Returns the offset
+    /// behind them. `None` at the end, after an error, and for a disk without a cache.
+    fn warm(&self, _offset: u64, _buffer: &mut [u8]) -> Option<u64> {
+        None
+    }
     /// Added bytes read as zeros. Nothing is durable before the next sync.
     fn set_len(&self, len: u64) -> io::Result<()>;
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()>;
@@ -139,6 +144,11 @@ impl WaitingDisk {
 
     pub fn disk(&self) -> &dyn Disk {
         &*self.disk
+    }
+
+    /// A handle that does not keep the file open.
+    pub fn downgrade(&self) -> Weak<dyn Disk> {
+        Arc::downgrade(&self.disk)
     }
 
     /// Restores the full reserve if the disk has space for it.

@@ -18,6 +18,8 @@ pub struct Options {
     pub pending_bytes_max: usize,
     /// Size of redb's page cache. Default 32 MiB.
     pub cache_bytes: usize,
+    /// How much of a file is read into the kernel's page cache when the store begins to use it. Default: nothing.
+    pub warm_bytes: u64,
     /// Space kept allocated beside the file, to be used when the disk is full. Default 64 MiB.
     pub reserve_bytes: u64,
     /// Read the whole file when it is opened, and refuse it if any of its pages is corrupt. Default false: pages are
@@ -33,6 +35,7 @@ impl Default for Options {
             commit_bytes: 8 << 20,
             pending_bytes_max: 256 << 20,
             cache_bytes: 32 << 20,
+            warm_bytes: 0,
             reserve_bytes: 64 << 20,
             check_all: false,
             observer: Arc::new(()),

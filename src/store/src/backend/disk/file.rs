@@ -207,6 +207,13 @@ impl Disk for FileDisk {
         self.file.read_exact_at(out, offset)
     }
 
+    fn warm(&self, offset: u64, buffer: &mut [u8]) -> Option<u64> {
+        // A hole would fill the cache with zeros, and redb may leave half of the file unwritten.
+        let first = quorate_os::fs::next_data(&self.file, offset)?;
+        let len = self.file.read_at(buffer, first).ok()?;
+        (len > 0).then_some(first + len as u64)
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
     }
