@@ -278,31 +278,49 @@ impl Shared {
         };
         let live = counted.iter().filter(|(_, version)| !version.is_tombstone());
         let ids: Vec<RowId> = live.map(|(_, version)| version.row()).collect();
-        let mut values = Vec::with_capacity(ids.len());
-        let mut yielding = Yielding::default();
+        let mut hasher = VersionHasher {
+            hash,
+            buffer: Vec::new(),
+            yielding: Yielding::default(),
+        };
+        let mut left = counted.into_iter();
+        // Each value is hashed while it is in the processor's cache, with the tombstones before it.
         view.values(&ids, |_, value| {
-            yielding.pass(value.len());
-            values.push(Bytes::copy_from_slice(value));
-        })?;
-        let mut values = values.into_iter();
-        let mut hash = hash;
-        let mut buffer = Vec::new();
-        for (key, version) in counted {
-            buffer.clear();
-            buffer.extend_from_slice(&version.main.to_be_bytes());
-            buffer.push(b'_');
-            buffer.extend_from_slice(&i64::from(version.sub).to_be_bytes());
-            if version.is_tombstone() {
-                buffer.push(b't');
-                let nothing = Version::tombstone(RowId::ZERO);
-                pair::put_message(&mut buffer, key, &nothing, b"");
-            } else {
-                pair::put_message(&mut buffer, key, version, &values.next().unwrap_or_default());
+            for (key, version) in left.by_ref() {
+                hasher.add(key, version, value);
+                if !version.is_tombstone() {
+                    break;
+                }
             }
-            hash = crc32c::crc32c_append(hash, &buffer);
-            yielding.pass(buffer.len());
+        })?;
+        left.for_each(|(key, version)| hasher.add(key, version, b""));
+        Ok(hasher.hash)
+    }
+}
+
+struct VersionHasher {
+    hash: u32,
+    buffer: Vec<u8>,
+    yielding: Yielding,
+}
+
+impl VersionHasher {
+    /// A tombstone ignores `value`.
+    fn add(&mut self, key: &[u8], version: &Version, value: &[u8]) {
+        let buffer = &mut self.buffer;
+        buffer.clear();
+        buffer.extend_from_slice(&version.main.to_be_bytes());
+        buffer.push(b'_');
+        buffer.extend_from_slice(&i64::from(version.sub).to_be_bytes());
+        if version.is_tombstone() {
+            buffer.push(b't');
+            let nothing = Version::tombstone(RowId::ZERO);
+            pair::put_message(buffer, key, &nothing, b"");
+        } else {
+            pair::put_message(buffer, key, version, value);
         }
-        Ok(hash)
+        self.hash = crc32c::crc32c_append(self.hash, buffer);
+        self.yielding.pass(buffer.len());
     }
 }
 
