@@ -19,8 +19,8 @@ use tracing::{info, warn};
 
 /// How often the size is compared with the quota.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The same for a write that waits for a compaction.
-const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The same for a write that waits for a commit.
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The one proposal of the alarm that all refused requests wait for.
 #[derive(Default)]
@@ -47,16 +47,16 @@ impl Member {
             return Ok(());
         }
         // Boxed, so that the future of each write stays small.
-        Box::pin(self.check_after_compaction(cost, quota)).await
+        Box::pin(self.check_after_commits(cost, quota)).await
     }
 
     fn fits(&self, cost: u64, quota: u64) -> bool {
         self.store.quota_used_bytes().saturating_add(cost) < quota
     }
 
-    /// Rows that are compacted but not removed yet raise no alarm, because a member with a slow disk would stop the
-    /// writes of all others. Its own callers wait for the removal instead.
-    async fn check_after_compaction(self: &Arc<Self>, cost: u64, quota: u64) -> Result<(), Status> {
+    /// Only what is committed and stays raises the alarm. Queued and compacted rows do not, because a member with a slow
+    /// disk would stop the writes of all others. Its own callers wait for the commits instead.
+    async fn check_after_commits(self: &Arc<Self>, cost: u64, quota: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.limits.request_timeout;
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
         loop {
@@ -65,7 +65,8 @@ impl Member {
             if self.fits(cost, quota) {
                 return Ok(());
             }
-            if !is_freeing_space {
+            let is_over_quota = self.store.quota_committed_bytes().saturating_add(cost) >= quota;
+            if is_over_quota && !is_freeing_space {
                 self.raise_nospace().await;
                 return Err(Error::NoSpace.into());
             }
@@ -73,7 +74,7 @@ impl Member {
                 return Err(Error::NoSpace.into());
             }
             self.store.commit_soon();
-            sleep(COMPACTION_POLL_INTERVAL).await;
+            sleep(COMMIT_POLL_INTERVAL).await;
         }
     }
 

@@ -443,6 +443,11 @@ impl Backend {
         self.shared.in_use()
     }
 
+    /// The part of [`Self::in_use_bytes`] that is in the file.
+    pub fn committed_bytes(&self) -> u64 {
+        self.shared.in_use.load(Ordering::Relaxed)
+    }
+
     /// The part of [`Self::in_use_bytes`] that waits for a commit.
     pub fn queued_bytes(&self) -> u64 {
         self.shared.queued.load(Ordering::Relaxed)

@@ -260,6 +260,14 @@ impl Store {
         shared.backend.in_use_bytes().saturating_sub(v2_history)
     }
 
+    /// Like [`Store::quota_used_bytes`], as of the last commit. Queued values count in full there, although compression
+    /// or a compaction may leave little of them.
+    pub fn quota_committed_bytes(&self) -> u64 {
+        let shared = self.root.current.load();
+        let v2_history = shared.footprint.v2_history_stored() as u64;
+        shared.backend.committed_bytes().saturating_sub(v2_history)
+    }
+
     /// Whether [`Store::quota_used_bytes`] is about to fall, because the file still has rows that compaction removes.
     /// Rows that an open read needs do not count.
     pub fn is_freeing_space(&self) -> bool {
