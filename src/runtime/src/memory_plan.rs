@@ -140,12 +140,17 @@ impl Plan {
         // Half, because the allocator needs up to half as much again for an index that grows in random order.
         let state = (limit.bytes.saturating_sub(20 * MIB) / 2).max(4 * MIB);
         let state = usize::try_from(state).unwrap_or(usize::MAX / 2);
+        // A limit is meant for this process, but other programs need the machine's memory too.
+        let values_mib_max = match limit.source {
+            Source::Setting | Source::ControlGroup => 1024,
+            Source::Machine | Source::Unknown => 16,
+        };
         Self {
             limit,
             state,
             v2_keys: state / 3 * 2,
             v2_history: share(16, 2, u64::MAX / MIB),
-            values: share(32, 4, 16),
+            values: share(32, 4, values_mib_max),
             pages: 4 * MIB as usize,
             warm: usize::try_from(limit.bytes / 2).unwrap_or(usize::MAX),
             // redb buffers writes in half of the page cache. Changes beyond that are written early and read again

@@ -61,7 +61,10 @@ const COMMAND_BYTES: usize = 1 << 10;
 const KEEPALIVE_BYTES: usize = 4 << 20;
 
 /// How many long range reads run at a time. They are bound by CPU and memory bandwidth, which writes need, too.
-const LARGE_READS: usize = 4;
+fn large_reads(plan: &Plan) -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores / 2).min(plan.readers).max(4)
+}
 
 /// Their requests share the links with heartbeats, so clients must not be able to queue many.
 const INSPECTIONS: usize = 4;
@@ -140,7 +143,7 @@ impl Member {
     ) -> Self {
         users.tokens.bind_to(node.clone(), handshake.clone());
         let store = node.store().clone();
-        let large_reads = Arc::new(Semaphore::new(LARGE_READS));
+        let large_reads = Arc::new(Semaphore::new(large_reads(plan)));
         let serving = watch::Sender::new(!node.is_quarantined());
         Self {
             id: identity.member,

@@ -16,8 +16,11 @@ use tracing::warn;
 /// Payload bytes after which the log is purged, however few entries they are.
 const PURGE_AFTER_BYTES: u64 = 64 << 20;
 
-/// Payload bytes that a purge leaves at most, for followers that lag.
-const RESERVE_BYTES: u64 = 256 << 20;
+/// Payload bytes that a purge leaves at most, for followers that lag. The larger the store, the more a snapshot costs
+/// that the log could have saved.
+fn reserve_bytes(store_bytes: u64) -> u64 {
+    (store_bytes / 4).clamp(256 << 20, 2 << 30)
+}
 
 /// When to purge, and what to keep.
 pub(super) struct Schedule {
@@ -52,9 +55,8 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         // A single voter has no followers that need the reserve, and on a full disk the space is needed for writes. The
         // reserve is limited in bytes too, because entries may be large, and a peer that lacks more than that is better
         // served by a snapshot.
-        let kept = safe
-            .saturating_sub(reserve)
-            .max(log.with_bytes_behind(RESERVE_BYTES).min(safe));
+        let by_bytes = log.with_bytes_behind(reserve_bytes(shared.store.sizes().in_use_bytes));
+        let kept = safe.saturating_sub(reserve).max(by_bytes.min(safe));
         let target = if shared.sole_voter.is_active() || short_of_space {
             safe
         } else {

@@ -30,6 +30,13 @@ fn a_machine_of_unknown_size_counts_as_large() {
 }
 
 #[test]
+fn the_cache_of_values_grows_with_a_limit_but_not_with_a_shared_machine() {
+    let values = |source| Plan::new(Limit { bytes: 8 << 30, source }).values;
+    assert_eq!(values(Source::ControlGroup), 256 << 20);
+    assert_eq!(values(Source::Machine), 16 << 20);
+}
+
+#[test]
 fn the_shares_leave_room_for_the_rest() {
     for mib in [64, 128, 256, 512, 4096] {
         let limit = Limit {
