@@ -201,11 +201,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
+        let interrupted = self.transfers.interrupted_image();
+        let store = self.store.clone();
         // It reads the membership from the file.
-        let snapshot = blocking(|| match self.transfers.interrupted_image() {
-            Some(image) => snapshot_of(image),
-            None => durable_snapshot(&self.store),
-        })?;
+        let describe = move || interrupted.map_or_else(|| durable_snapshot(&store), snapshot_of);
+        let snapshot = blocking_io(describe).await?;
         Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! [`Member::large_reads`]: crate::member::Member::large_reads
 
+use parking_lot::Mutex;
 use quorate_runtime::memory_plan::Plan;
 use quorate_types::{Error, Status};
 use std::io;
@@ -40,7 +41,17 @@ impl Readers {
         &self,
         read: impl FnOnce() -> Result<T, quorate_store::Error> + Send + 'static,
     ) -> Read<T> {
-        Read(self.pool.spawn_blocking(read))
+        let queued = Arc::new(Mutex::new(Some(Box::new(read) as Work<T>)));
+        let taken = queued.clone();
+        let task = self.pool.spawn_blocking(move || {
+            let read = taken.lock().take();
+            read.map(|read| read())
+        });
+        Read { queued, task }
+    }
+
+    pub fn free_ahead(&self) -> usize {
+        self.read_ahead_bytes.available_permits()
     }
 
     /// Reserves memory for a read that no client waits for yet. It never waits, because stalled clients may hold all.
@@ -59,23 +70,29 @@ impl Drop for Readers {
     }
 }
 
+type Work<T> = Box<dyn FnOnce() -> Result<T, quorate_store::Error> + Send>;
+
 /// A read that is queued or running. Dropping it cancels a queued one, so callers that gave up cost no disk time.
-pub struct Read<T>(JoinHandle<Result<T, quorate_store::Error>>);
+pub struct Read<T> {
+    /// Not in the task, which would keep it and its rows in memory until a thread is free.
+    queued: Arc<Mutex<Option<Work<T>>>>,
+    task: JoinHandle<Option<Result<T, quorate_store::Error>>>,
+}
 
 impl<T> Future for Read<T> {
     type Output = Result<T, Status>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Poll::Ready(match ready!(Pin::new(&mut self.0).poll(context)) {
-            Ok(read) => read.map_err(Status::from),
-            Err(_) => Err(Error::Stopped.into()),
+        Poll::Ready(match ready!(Pin::new(&mut self.task).poll(context)) {
+            Ok(Some(read)) => read.map_err(Status::from),
+            Ok(None) | Err(_) => Err(Error::Stopped.into()),
         })
     }
 }
 
 impl<T> Drop for Read<T> {
     fn drop(&mut self) {
-        self.0.abort();
+        self.queued.lock().take();
     }
 }
 
@@ -105,6 +122,7 @@ mod tests {
             let _hanging = disk.write();
             let mut reads: Vec<_> = (0..plan.readers).map(|_| start()).collect();
             drop(start());
+            assert!(Arc::strong_count(&begun) <= plan.readers + 1, "it holds no memory");
             reads.push(start());
             reads
         };

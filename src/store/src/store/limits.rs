@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_types::proto::etcdserverpb::{TxnRequest, request_op::Request};
+use quorate_types::Error as ApiError;
+use quorate_types::proto::etcdserverpb::{Compare, TxnRequest, request_op::Request};
 
 use super::Store;
 use crate::command::Command;
+use crate::error::Error;
+use crate::mvcc::SLICE_KEYS;
+use crate::mvcc::compare::CompareCheck;
 use crate::mvcc::tally::{Delta, Tally, Tombstones, Write};
 use crate::state::footprint::Footprint;
 use crate::tables::limits::{InForce, Limits};
@@ -76,14 +80,10 @@ impl Store {
     }
 
     fn predict_branch<'a>(&self, txn: &'a TxnRequest, writes: &mut Vec<Write<'a>>) -> Option<()> {
-        if txn.compare.iter().any(|compare| !compare.range_end.is_empty()) {
-            return None;
+        let mut succeeds = true;
+        for compare in &txn.compare {
+            succeeds = succeeds && self.predict_comparison(compare)?;
         }
-        let comparisons = TxnRequest {
-            compare: txn.compare.clone(),
-            ..TxnRequest::default()
-        };
-        let succeeds = self.read_txn(&comparisons).ok()?.succeeded;
         for op in if succeeds { &txn.success } else { &txn.failure } {
             match op.request.as_ref()? {
                 Request::RequestPut(put) => writes.push(Write::Put(put)),
@@ -93,5 +93,18 @@ impl Store {
             }
         }
         Some(())
+    }
+
+    /// `None` if that needs a range or a read of the file.
+    fn predict_comparison(&self, compare: &Compare) -> Option<bool> {
+        if !compare.range_end.is_empty() {
+            return None;
+        }
+        let shared = self.shared();
+        let mut check = CompareCheck::new(compare);
+        check.step(&shared.mvcc.read().index, shared.revision(), SLICE_KEYS);
+        let uncached = || Error::from(ApiError::ResponseUnreadable);
+        let verdict = check.verdict(|version| shared.value_in_memory(version.row()).ok_or_else(uncached));
+        verdict.ok().flatten()
     }
 }

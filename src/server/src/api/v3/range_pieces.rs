@@ -94,6 +94,8 @@ impl RangePieces {
 
     fn read_ahead(&mut self, readers: &Readers, size: PieceSize) -> Result<(), Status> {
         while self.ahead.len() < PIECES_AHEAD_MAX
+            // A piece takes memory as soon as it is chosen.
+            && readers.free_ahead() >= size.bytes_max
             && let Some(piece) = self.take_unread(size)
         {
             let len = piece.encoded_len();
