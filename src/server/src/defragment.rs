@@ -2,6 +2,9 @@
 //!
 //! Writes are checked against the bytes in use, so free pages never cause a refusal. Alerts, however, compare the
 //! file's size with the quota. After a defragmentation the two sizes agree again.
+//!
+//! A defragmentation also compresses the values from before an upgrade. The other members may have them compressed
+//! already, and accept writes for which this one has no room.
 
 use crate::member::Member;
 use quorate_runtime::background_thread;
@@ -21,7 +24,7 @@ const MEMBER_DELAY: Duration = Duration::from_secs(10);
 const COOLDOWN_FACTOR: u32 = 20;
 const COOLDOWN_MIN: Duration = Duration::from_secs(60);
 /// Pause after a failed defragmentation. Most fail because the disk has no room for a copy.
-pub const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Defragments on a client's request. Unlike etcd, the member serves meanwhile. As in etcd, the defragmentation runs to
 /// its end even if the client cancels the call.
@@ -35,7 +38,7 @@ pub async fn while_serving(member: &Arc<Member>) -> Result<(), Status> {
     run(member, true).await
 }
 
-/// Defragments a file that nears the quota because of free pages. Runs until the future is dropped.
+/// Defragments a file that nears the quota because of free pages or uncompressed values. Runs until the future is dropped.
 pub async fn below_quota(member: Arc<Member>) {
     let Some(quota) = member.limits.quota_bytes else {
         return;
@@ -44,18 +47,19 @@ pub async fn below_quota(member: Arc<Member>) {
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        if !is_needed(member.store.sizes(), quota) {
+        if !is_needed(member.store.sizes(), member.store.can_compress(), quota) {
             continue;
         }
         sleep(stagger_delay(&member)).await;
         let sizes = member.store.sizes();
-        if !is_needed(sizes, quota) {
+        if !is_needed(sizes, member.store.can_compress(), quota) {
             continue;
         }
         info!(
             "current-db-size-bytes" = sizes.total_bytes,
             "current-db-size-in-use-bytes" = sizes.in_use_bytes,
             "quota-size-bytes" = quota,
+            "has-uncompressed-values" = member.store.can_compress(),
             "free pages nearly fill the quota; defragmenting"
         );
         let begun = Instant::now();
@@ -67,14 +71,21 @@ pub async fn below_quota(member: Arc<Member>) {
     }
 }
 
-/// Whether the file has 90% of the quota or more, and an eighth of the file or more is free.
-fn is_needed(sizes: Sizes, quota: u64) -> bool {
+impl Member {
+    /// Whether [`below_quota`] is going to compress old values, or is doing so.
+    pub fn is_about_to_compress(&self, quota: u64) -> bool {
+        self.store.can_compress() && is_needed(self.store.sizes(), true, quota)
+    }
+}
+
+/// Whether the file has 90% of the quota or more, and can shrink: by compression, or because an eighth is free.
+fn is_needed(sizes: Sizes, can_compress: bool, quota: u64) -> bool {
     let free = sizes.total_bytes.saturating_sub(sizes.in_use_bytes);
-    sizes.total_bytes >= quota - quota / 10 && free >= sizes.total_bytes / 8
+    sizes.total_bytes >= quota - quota / 10 && (can_compress || free >= sizes.total_bytes / 8)
 }
 
 /// How long this member waits, so that members defragment one after another, in the order of their ids.
-fn stagger_delay(member: &Member) -> Duration {
+pub fn stagger_delay(member: &Member) -> Duration {
     let before = member
         .store
         .members()
@@ -137,7 +148,7 @@ mod tests {
                 in_use_bytes,
                 ..Sizes::default()
             };
-            is_needed(sizes, 1000)
+            is_needed(sizes, false, 1000)
         };
         assert!(worth(900, 700));
         assert!(worth(3000, 2000));

@@ -61,7 +61,7 @@ impl Member {
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
         loop {
             // Read before the size, because the removal may end between the two.
-            let is_freeing_space = self.store.is_freeing_space();
+            let is_freeing_space = self.store.is_freeing_space() || self.is_about_to_compress(quota);
             if self.fits(cost, quota) {
                 return Ok(());
             }

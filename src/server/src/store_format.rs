@@ -11,10 +11,18 @@ use quorate_store::command::PIECES_KNOWN;
 use quorate_types::{Code, Status, version};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
-use tracing::info;
+use tracing::{info, warn};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A smaller store of format 1 stays so, because it would gain little and lose the simple way back.
+const RAISED_BYTES_MIN: u64 = 16 << 20;
+
+/// Members with a smaller store rewrite it at the same time, because that takes only a moment.
+const STAGGERED_BYTES_MIN: u64 = 64 << 20;
 
 impl Member {
     /// As in etcd, it follows the cluster's version once the member's files allow the downgrade.
@@ -26,49 +34,84 @@ impl Member {
     }
 }
 
-/// Tells the store which format the cluster needs, and returns that. `None` if the level of a member is unknown; then
-/// the store keeps its format.
-pub fn choose(member: &Member) -> Option<Format> {
-    let format = if member.store.downgrade_target().is_some() || member.node.has_member_below(PIECES_KNOWN) {
-        Format::WholeValues
-    } else if member.node.can_reach_level(PIECES_KNOWN) {
-        Format::Pieces
-    } else {
-        return None;
-    };
-    if format > member.store.format() {
+/// Tells the store if it should compress from now on.
+fn raise_if_due(member: &Member) {
+    let is_due = !needs_format_1(member)
+        && member.node.can_reach_level(PIECES_KNOWN)
+        && member.store.quota_used_bytes() >= RAISED_BYTES_MIN;
+    if !is_due {
+        return;
+    }
+    if member.store.format() < Format::Pieces {
         info!("all members can read compressed values; writing the store in format 2 from now on");
     }
-    member.store.set_format(format);
-    Some(format)
+    member.store.set_format(Format::Pieces);
+}
+
+fn needs_format_1(member: &Member) -> bool {
+    member.store.downgrade_target().is_some() || member.node.has_member_below(PIECES_KNOWN)
 }
 
 /// Keeps the store in the format that the cluster needs. Runs until the future is dropped.
 pub async fn follow_cluster(member: Arc<Member>) {
     let mut retry_at = Instant::now();
     loop {
-        sleep(POLL_INTERVAL).await;
-        let is_too_new = choose(&member).is_some_and(|format| format < member.store.format());
-        if is_too_new && Instant::now() >= retry_at {
-            info!("rewriting the store in format 1, because of a downgrade or a member of an older release");
-            if defragment::while_serving(&member).await.is_err() {
-                retry_at = Instant::now() + defragment::RETRY_INTERVAL;
-            }
+        raise_if_due(&member);
+        let is_too_new = needs_format_1(&member) && member.store.format() == Format::Pieces;
+        if is_too_new
+            && Instant::now() >= retry_at
+            && let Err(status) = lower(&member).await
+        {
+            warn!(
+                error = %status.message,
+                "the store stays in format 2, which release 0.4 can't open; retrying in a minute"
+            );
+            retry_at = Instant::now() + RETRY_INTERVAL;
         }
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Refuses a downgrade after which this member would refuse all writes.
-pub fn check_downgrade(member: &Member) -> Result<(), Status> {
+async fn lower(member: &Arc<Member>) -> Result<(), Status> {
+    if member.store.sizes().plain_in_use_bytes >= STAGGERED_BYTES_MIN {
+        sleep(defragment::stagger_delay(member)).await;
+    }
+    check_downgrade(member).await?;
+    if !needs_format_1(member) {
+        return Ok(());
+    }
+    member.store.set_format(Format::WholeValues);
+    if member.store.format() == Format::WholeValues {
+        return Ok(());
+    }
+    info!("rewriting the store in format 1, because of a downgrade or a member of an older release");
+    defragment::while_serving(member).await
+}
+
+/// Refuses a downgrade that would fill this member's quota or its disk.
+pub async fn check_downgrade(member: &Member) -> Result<(), Status> {
+    if member.store.format() == Format::WholeValues {
+        return Ok(());
+    }
     let needed = member.store.sizes().plain_in_use_bytes;
-    let is_compressed = member.store.format() == Format::Pieces;
-    match member.limits.quota_bytes {
-        Some(quota) if is_compressed && needed >= quota => Err(Status::new(
-            Code::FailedPrecondition,
-            format!(
-                "after a downgrade the store would take {needed} bytes, because its values are no longer compressed, \
-                 but the quota is {quota}: compact the history, or raise --quota-backend-bytes on all members"
-            ),
+    let refuse = |obstacle: String| {
+        let text = format!(
+            "without compression, the store of member {} takes {needed} bytes, but {obstacle}",
+            member.id
+        );
+        Err(Status::new(Code::FailedPrecondition, text))
+    };
+    if let Some(quota) = member.limits.quota_bytes.filter(|quota| needed >= *quota) {
+        return refuse(format!(
+            "its quota is {quota}: compact the history, or raise --quota-backend-bytes on all members"
+        ));
+    }
+    let data_dir = member.data_dir.clone();
+    let volume = spawn_blocking(move || rustix::fs::statvfs(data_dir)).await;
+    let volume = volume.ok().and_then(Result::ok).filter(|volume| volume.f_blocks > 0);
+    match volume.map(|volume| volume.f_bavail.saturating_mul(volume.f_frsize)) {
+        Some(free) if free < needed => refuse(format!(
+            "its disk has {free} free: compact the history, or enlarge the disk"
         )),
         _ => Ok(()),
     }

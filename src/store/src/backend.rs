@@ -73,8 +73,8 @@ pub(crate) use self::snapshot_format::StreamRow;
 pub(crate) use self::snapshot_import::{Import, OnRows};
 pub use self::synced_log::SyncedLog;
 use self::values::Cutter;
-use self::view::InUse;
 pub use self::view::View;
+use self::view::{InUse, Published};
 use crate::simulation_hooks::OnWork;
 
 /// The state of the last commit, as found when the file is opened.
@@ -378,6 +378,13 @@ impl Backend {
     pub fn format(&self) -> Format {
         let control = self.shared.control.lock();
         control.file_format.max(control.wanted_format)
+    }
+
+    /// Whether the file may have values of format 1 that a defragmentation would compress.
+    pub fn can_compress(&self) -> bool {
+        let published = self.shared.current.load();
+        let has_whole_values = |published: &Arc<Published>| published.tables.metadata.placement.has_whole_values();
+        published.as_ref().is_some_and(has_whole_values) && self.wanted_format() == Format::Pieces
     }
 
     /// Lets the backend commit the entries that the log has synced.

@@ -301,6 +301,11 @@ impl Store {
         self.root.current.load().backend.format()
     }
 
+    /// See [`backend::Backend::can_compress`].
+    pub fn can_compress(&self) -> bool {
+        self.root.current.load().backend.can_compress()
+    }
+
     /// The disk is short of space. The caller should refuse requests that make the store grow.
     pub fn is_full(&self) -> bool {
         self.root.current.load().backend.is_full()

@@ -19,7 +19,6 @@ pub(super) async fn serve(
     events: &mut Events,
     copy: quarantine::PendingCopy,
 ) -> StopReason {
-    store_format::choose(member);
     frontend.state.ready(member.clone());
     member.handshake.serves.store(true, Ordering::Relaxed);
     frontend.gate.open();

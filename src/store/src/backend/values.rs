@@ -42,6 +42,11 @@ impl Placement {
         }
     }
 
+    /// It stays true for a while after compaction has removed the last one.
+    pub fn has_whole_values(self) -> bool {
+        self != Self::PiecesAfter(RowId::ZERO)
+    }
+
     fn is_in_pieces(self, id: RowId) -> bool {
         matches!(self, Self::PiecesAfter(last_whole) if id > last_whole)
     }

@@ -30,7 +30,7 @@ pub async fn downgrade(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
             let target = minor_version(&request.version).ok_or(Error::DowngradeVersionFormat)?;
             member.linearize().await?;
             check(target, member.store.downgrade_target().as_deref())?;
-            store_format::check_downgrade(member)?;
+            store_format::check_downgrade(member).await?;
             format!("{}.{}", target.0, target.1)
         }
         DowngradeAction::Cancel => {
