@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::auto::{Peers, WAIT_TIMEOUT, change, id_of, members, serve_together};
 use crate::member_status::wait_to_log;
-use crate::support::TestDir;
+use crate::support::{TestDir, noise};
 
 const KEYS: usize = 30;
 
@@ -173,7 +173,7 @@ fn a_member_that_reads_corruption_while_it_serves_continues_as_a_corrupt_one() {
     nodes.iter_mut().for_each(Node::relaunch);
     serve_together(&mut nodes, "first");
     // Among such values, the small one is on a page of its own.
-    let long = "v".repeat(100_000);
+    let long = noise(100_000);
     let write_long = |key: &str| assert!(nodes[2].etcdctl().call_with_input(&["put", key], &long).ok);
     ["a", "b", "c"].into_iter().for_each(write_long);
     write_keys(&nodes[2]);

@@ -6,7 +6,7 @@ use quorate_kit::tls::Material;
 use quorate_kit::{Etcdctl, Node, requires};
 use serde_json::Value;
 
-use crate::support::{TestNode, config, start, start_with};
+use crate::support::{TestNode, config, noise, start, start_with};
 
 fn secure() -> TestNode {
     let (mut config, dir) = config();
@@ -103,7 +103,7 @@ fn quota_raises_the_alarm_and_disarm_lifts_it() {
     const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
     let mut own = start_with(|config| config.flag("--quota-backend-bytes=16777216"));
     let ctl = own.node.etcdctl();
-    let put = |key: &str| ctl.call_with_input(&["put", key], &"v".repeat(1 << 20));
+    let put = |key: &str| ctl.call_with_input(&["put", key], &noise(1 << 20));
     let mut fitted = 0;
     let refused = loop {
         let printed = put(&format!("big/{fitted}"));
@@ -440,7 +440,7 @@ fn the_quota_alarm_ends_by_itself_if_the_flag_says_so() {
     });
     let ctl = own.node.etcdctl();
     // Less than a tenth of the quota, because the alarm ends by itself while that much is free.
-    let value = "v".repeat(500_000);
+    let value = noise(500_000);
     assert!((0..32).any(|key| !ctl.call_with_input(&["put", &format!("big/{key}")], &value).ok));
     quorate_kit::wait::until("the alarm", Duration::from_secs(30), || {
         ctl.ok(&["alarm", "list"]).contains("NOSPACE").then_some(())

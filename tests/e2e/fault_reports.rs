@@ -12,7 +12,7 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use crate::concurrency;
 use crate::mounts::Freezable;
-use crate::support::{COMPACT, binary, put_at, start_with};
+use crate::support::{COMPACT, binary, noise, put_at, start_with};
 
 fn members(binary: &Binary) -> Cluster {
     Cluster::of(binary).members(3).heartbeat_ms(50).election_ms(500).start()
@@ -178,7 +178,7 @@ fn free_pages_do_not_fill_the_quota() {
     let revision = wait_for(async move {
         let mut revision = 0;
         for number in 0..220 {
-            let value = vec![b'v'; 100_000];
+            let value = noise(100_000);
             revision = put_at(&filling, format!("{}", number % 20), value).await;
         }
         revision

@@ -11,7 +11,7 @@ use quorate_types::proto::etcdserverpb::{
 use tonic::Code;
 
 use crate::mounts::{Tmpfs, fill_up};
-use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, put, put_at};
+use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, noise, put, put_at};
 
 /// On a full disk the node refuses only writes that need space. When there is space again, it accepts writes by itself
 /// and still has all acknowledged data.
@@ -58,7 +58,7 @@ async fn fills_up_and_recovers(dir: &Path, ballast: &Path) {
     // The preallocated space of the log may hold some more writes.
     let mut acknowledged = 0u32;
     let refusal = loop {
-        match put(&rpc, format!("full/{acknowledged}"), vec![b'x'; 200_000]).await {
+        match put(&rpc, format!("full/{acknowledged}"), noise(200_000)).await {
             Ok(_) => acknowledged += 1,
             Err(status) => break status,
         }
@@ -138,7 +138,7 @@ async fn a_burst_at_the_end_of_the_disk_ends_nothing() {
             .map(|n| {
                 let rpc = rpc.clone();
                 let key = format!("burst/{round}/{n}");
-                tokio::spawn(async move { (put(&rpc, key.clone(), vec![b'x'; 1 << 20]).await, key) })
+                tokio::spawn(async move { (put(&rpc, key.clone(), noise(1 << 20)).await, key) })
             })
             .collect();
         for write in writes {
@@ -246,7 +246,7 @@ async fn a_start_on_a_full_disk_serves() {
     let writes: Vec<_> = (0..200)
         .map(|n| {
             let rpc = rpc.clone();
-            tokio::spawn(async move { put(&rpc, format!("burst/{n}"), vec![b'x'; 1 << 20]).await.is_ok() })
+            tokio::spawn(async move { put(&rpc, format!("burst/{n}"), noise(1 << 20)).await.is_ok() })
         })
         .collect();
     for write in writes {

@@ -13,7 +13,7 @@ use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
 use tonic::Code;
 
-use crate::support::{TXN, TestDir, TestNode, binary, config, metric, put, start_with};
+use crate::support::{TXN, TestDir, TestNode, binary, config, metric, noise, put, start_with};
 
 /// The exit status of a process, its output, and the names of the files that it left in its working directory.
 pub struct Ended {
@@ -380,7 +380,7 @@ async fn flags_take_effect_bootstrap_defrag() {
     let mut own = start_with(|config| config.flag(&threshold(1000)));
     let rpc = own.node.rpc();
     for _ in 0..8 {
-        put(&rpc, "a", vec![b'x'; 1 << 20]).await.unwrap();
+        put(&rpc, "a", noise(1 << 20)).await.unwrap();
     }
     // A compaction yields to other work, so it can outlast the default timeout beside other tests.
     own.node

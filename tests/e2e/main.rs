@@ -25,6 +25,7 @@
 //!   volumes that belong to root;
 //! - [`crash`]: kill -9 under load; [`faults`]: a full disk, a blocked log output; [`pauses`]: SIGSTOP;
 //! - [`overload`]: memory and latency under overload; [`memory`]: members with a small memory limit;
+//! - [`cold_store`]: reads of values that are not cached;
 //! - [`metrics`]: the metrics page; [`members`]: member commands that one process can serve.
 //!
 //! Clusters:
@@ -39,7 +40,7 @@
 //! - [`change_stream`]: exact imports, standbys and continuous backups;
 //! - [`leases`]: leases whose leader is killed or paused; [`compaction`]: automatic compaction;
 //! - [`endurance`]: all APIs under faults, for as long as requested;
-//! - [`upgrade`]: a rolling upgrade from the last release;
+//! - [`upgrade`]: a rolling upgrade from the last release; [`store_format`]: compression, and the way back from it;
 //! - [`monitoring`]: the dashboard and the alerts, in a real Prometheus;
 //! - [`fault_reports`]: metrics and log lines that report faults.
 //!
@@ -55,6 +56,7 @@ mod browsers;
 mod change_stream;
 mod client;
 mod cluster;
+mod cold_store;
 mod compaction;
 mod concurrency;
 mod connections;
@@ -103,6 +105,7 @@ mod pressure;
 mod quoratectl;
 mod recovery;
 mod snapshot;
+mod store_format;
 mod support;
 mod upgrade;
 mod users;

@@ -16,7 +16,7 @@ use quorate_kit::{Cluster, Config, MemoryGroup, Node, Rpc, requires};
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use crate::concurrency::alone;
-use crate::support::{self, RANGE, put_at};
+use crate::support::{self, RANGE, noise, put_at};
 
 const MIB: u64 = 1 << 20;
 
@@ -67,7 +67,7 @@ async fn write(rpcs: &[Rpc], puts: u64) {
                 if key >= puts {
                     return;
                 }
-                put_at(&rpc, format!("key/{key:08}"), vec![b'v'; 1024]).await;
+                put_at(&rpc, format!("key/{key:08}"), noise(1024)).await;
             }
         })
     });

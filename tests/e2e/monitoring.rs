@@ -15,7 +15,7 @@ use quorate_kit::rpc::Bidi;
 use quorate_kit::{Cluster, Node, Rpc};
 use quorate_types::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
-use crate::support::{self, WATCH};
+use crate::support::{self, WATCH, noise};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const DASHBOARD: &str = include_str!("../../charts/quorate/files/dashboard.json");
@@ -81,7 +81,7 @@ fn other_targets(node: &Node) -> [Target; 2] {
 }
 
 fn put(rpc: &Rpc, key: &str, value_bytes: usize) -> Result<pb::PutResponse, tonic::Status> {
-    handle().block_on(support::put(rpc, key, vec![b'v'; value_bytes]))
+    handle().block_on(support::put(rpc, key, noise(value_bytes)))
 }
 
 /// Sends a put that can't commit, and leaves when the member counts that as a failure.

@@ -1,10 +1,13 @@
 //! Helpers that the tests of this suite share.
 
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use quorate_kit::{Binary, Config, Node, Rpc};
 use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tonic::Status;
@@ -92,6 +95,18 @@ pub async fn put(rpc: &Rpc, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) 
         ..PutRequest::default()
     };
     rpc.unary(PUT, &request).await
+}
+
+/// Letters that the store can't compress, for a test that fills a quota or a disk.
+pub fn noise(len: usize) -> String {
+    /// LZ4 finds no repetition that lies further back than 64 KiB.
+    static PERIOD: LazyLock<String> = LazyLock::new(|| {
+        let mut rng = StdRng::seed_from_u64(1);
+        (0..70_000).map(|_| rng.random_range('a'..='z')).collect()
+    });
+    let mut noise = PERIOD.repeat(len / PERIOD.len());
+    noise.push_str(&PERIOD[..len % PERIOD.len()]);
+    noise
 }
 
 /// Puts a key and returns the revision of the write.

@@ -4,6 +4,7 @@ use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, Load, Node, cluster, http, wait};
 
 use crate::concurrency;
+use crate::store_format::prepare_downgrade;
 use crate::support::binary;
 
 fn v2(node: &Node, method: &str, target: &str) -> http::Response {
@@ -22,7 +23,10 @@ fn a_rolling_upgrade_and_its_rollback_lose_nothing() {
         .retrying()
         .start();
     let mut keys = 0;
-    for release in [binary(), old] {
+    for (release, is_downgrade) in [(binary(), false), (old, true)] {
+        if is_downgrade {
+            prepare_downgrade(&mut cluster);
+        }
         for member in 0..3 {
             load.wait_acknowledged(50);
             wait::until("a v2 write", cluster::LIMIT, || {

@@ -19,7 +19,7 @@ use super::backup::RUN;
 use super::history::{Db, Generator, put};
 use super::proxy::Proxy;
 use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
-use crate::support::{TestDir, binary};
+use crate::support::{TestDir, binary, noise};
 
 fn lag_secs(node: &Node) -> Option<f64> {
     let page = http::get(node.address(), "/metrics").unwrap().text();
@@ -312,7 +312,7 @@ fn no_client_sees_a_part_of_a_newer_base() {
     let mut watcher = Tool::spawn(dir.path(), &format!("watch key --rev={first} {to}"));
     watcher.wait_for("PUT");
     for nth in 0..16 {
-        old.put(&format!("large/{nth}"), &"x".repeat(600_000), 0);
+        old.put(&format!("large/{nth}"), &noise(600_000), 0);
     }
     old.put("key", "second", 0);
     old.compact();

@@ -11,7 +11,7 @@ use quorate_types::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResp
 
 use super::{members, query};
 use crate::concurrency;
-use crate::support::COMPACT;
+use crate::support::{COMPACT, noise};
 
 /// For each member, the size of its store file and how much of it is in use, in bytes.
 fn sizes(cluster: &mut Cluster) -> Vec<(i64, i64)> {
@@ -34,7 +34,7 @@ fn members_are_defragmented_under_load() {
     let client = cluster.client_of(&[leader]);
     wait_for(async move {
         for number in 0..600 {
-            let value = vec![b'a' + (number % 26) as u8; 100_000];
+            let value = format!("{number:03}{}", noise(99_997));
             client.put(format!("fill/{}", number % 20), value).await.unwrap();
         }
     });
@@ -117,7 +117,7 @@ fn health_service_tells_of_a_defragmentation_if_wanted() {
         let client = cluster.client();
         wait_for(async move {
             for number in 0..100 {
-                client.put(format!("{number}"), vec![b'v'; 100_000]).await.unwrap();
+                client.put(format!("{number}"), noise(100_000)).await.unwrap();
             }
         });
         assert_eq!(wait_for(status_during_defrag(cluster[0].rpc())), wanted, "{state}");

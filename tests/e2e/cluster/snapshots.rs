@@ -10,6 +10,7 @@ use quorate_kit::{Cluster, Load, requires, wait};
 use super::{members, millis, move_to, others};
 use crate::concurrency;
 use crate::mounts::Tmpfs;
+use crate::support::noise;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -29,7 +30,8 @@ fn fill(cluster: &Cluster, through: usize, count: usize, bytes: usize) {
     let client = cluster.client_of(&[through]);
     wait_for(async move {
         for number in 0..count {
-            let value = vec![b'a' + (number % 26) as u8; bytes];
+            let mut value = noise(bytes).into_bytes();
+            value.rotate_left(number % bytes.max(1));
             client.put(format!("fill/{number}"), value).await.unwrap();
         }
     });

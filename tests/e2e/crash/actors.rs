@@ -17,7 +17,7 @@ use quorate_types::proto::etcdserverpb::{
 };
 use tonic::{Code, Status};
 
-use crate::support::{COMPACT, DELETE, PUT, RANGE, TXN, get, prefix};
+use crate::support::{COMPACT, DELETE, PUT, RANGE, TXN, get, noise, prefix};
 
 const LARGE_BYTES: usize = 20_000;
 /// In a long round, one writer in this many writes large values. That fills log segments, but still allows a quick
@@ -166,7 +166,7 @@ pub async fn check_revisions(rpc: &Rpc, shared: &Shared, round: usize) {
 async fn count_up(rpc: &Rpc, writer: usize, count: u64, shared: &Shared) -> Result<(), Status> {
     let large = shared.long.load(Ordering::Relaxed) && writer.is_multiple_of(LARGE_EVERY);
     let value = if large {
-        format!("{count} {}", "x".repeat(LARGE_BYTES))
+        format!("{count} {}", noise(LARGE_BYTES))
     } else {
         count.to_string()
     };

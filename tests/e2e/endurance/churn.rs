@@ -18,7 +18,7 @@ use quorate_types::proto::etcdserverpb::{
     LeaseGrantResponse, PutRequest, PutResponse,
 };
 
-use crate::support::{COMPACT, DELETE, PUT};
+use crate::support::{COMPACT, DELETE, PUT, noise};
 
 const PAUSE: Duration = Duration::from_millis(100);
 const VALUE_BYTES: usize = 8 << 10;
@@ -80,7 +80,7 @@ async fn put_with_lease(client: Client, key: String) -> Result<PutResponse, toni
         .await?;
     let put = PutRequest {
         key: key.into(),
-        value: vec![b'v'; VALUE_BYTES].into(),
+        value: noise(VALUE_BYTES).into(),
         lease: lease.id,
         ..Default::default()
     };

@@ -4,13 +4,15 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::Command;
 
+use futures_util::future::join_all;
+use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::{Binary, Config, Node, http, requires, wait};
 use serde_json::Value;
 
 use super::{Seen, files, launch_as, revert, switch, to_etcd};
 use crate::concurrency;
-use crate::support::{TestDir, binary};
+use crate::support::{TestDir, binary, noise, put_at};
 
 fn start_etcd(etcd: &Binary, dir: &TestDir, flags: &[&str]) -> Node {
     let config = Config::new(etcd.clone(), dir.path())
@@ -44,6 +46,28 @@ fn assert_etcd_fails(node: &mut Node, etcd: &Binary) {
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(matches!(output.status.code(), Some(1 | 2)), "{log}");
     assert!(!log.contains("ready to serve client requests"), "{log}");
+}
+
+/// Whole values of this size would take a third more pages than they do in etcd.
+#[test]
+fn a_member_at_four_fifths_of_its_quota_accepts_writes_after_the_switch() {
+    const QUOTA: i64 = 16 << 20;
+    requires!(Etcd34, Etcd37);
+    let dir = TestDir::new();
+    let mut node = start_etcd(&Binary::oracle(), &dir, &[&format!("--quota-backend-bytes={QUOTA}")]);
+    let size = |node: &Node| node.etcdctl().json(&["endpoint", "status"])[0]["Status"]["dbSize"].as_i64();
+    let put = |node: &Node, keys: std::ops::Range<usize>| {
+        let rpc = node.rpc();
+        wait_for(async move { join_all(keys.map(|key| put_at(&rpc, format!("pods/{key}"), noise(5000)))).await });
+    };
+    let mut keys = 0;
+    while size(&node).unwrap() < QUOTA * 4 / 5 {
+        put(&node, keys..keys + 50);
+        keys += 50;
+    }
+    switch(&mut node);
+    node.wait_ready();
+    put(&node, keys..keys + 1);
 }
 
 fn round_trip(etcd: &Binary, has_wal_dir: bool) {

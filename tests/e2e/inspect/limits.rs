@@ -13,7 +13,7 @@ use quorate_kit::{Cluster, requires};
 
 use super::*;
 use crate::concurrency;
-use crate::support::{self, binary, metric, start_with};
+use crate::support::{self, binary, metric, noise, start_with};
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
@@ -24,7 +24,7 @@ fn commit(gateway: &Gateway) {
 }
 
 fn put_op(key: &str, value_bytes: usize) -> Value {
-    json!({ "request_put": { "key": base64(key), "value": base64(vec![7; value_bytes]) } })
+    json!({ "request_put": { "key": base64(key), "value": base64(noise(value_bytes)) } })
 }
 
 fn delete_op(key: &str, range_end: &str) -> Value {
@@ -287,7 +287,7 @@ fn a_compaction_makes_room_for_history() {
     let rpc = test.node.rpc();
     // Each write shrinks the value, and all are pending at once.
     let puts = async move {
-        let put = |number: usize| support::put(&rpc, "/a/1", vec![7; 600_000 - number]);
+        let put = |number: usize| support::put(&rpc, "/a/1", noise(600_000 - number));
         futures_util::future::join_all((0..80).map(put)).await
     };
     assert!(wait_for(puts).iter().any(Result::is_err));

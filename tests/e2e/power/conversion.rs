@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use super::site::{give_disk, unsynced};
 use crate::concurrency;
 use crate::in_place::{Seen, launch_as};
-use crate::support::{self, binary, from_env};
+use crate::support::{self, binary, from_env, noise};
 
 /// The lines after which a cut may come. Each begins a step.
 const STEPS: [&str; 4] = [
@@ -45,7 +45,7 @@ fn convert_with_cuts(random: &mut StdRng) {
     let rpc = cluster[0].rpc();
     for number in 0..50 {
         handle()
-            .block_on(support::put(&rpc, format!("key/{number}"), vec![7; 10_000]))
+            .block_on(support::put(&rpc, format!("key/{number}"), noise(10_000)))
             .unwrap();
     }
     let before = [0, 1, 2].map(|member| Seen::at(&cluster[member]));

@@ -9,7 +9,7 @@ use quorate_kit::background::{handle, wait_for};
 use quorate_kit::check::Violation;
 use tokio::task::JoinHandle;
 
-use crate::support::prefix;
+use crate::support::{noise, prefix};
 
 const PREFIX: &str = "ledger/";
 const KEYS: usize = 100;
@@ -103,7 +103,11 @@ fn key(number: usize) -> String {
     format!("{PREFIX}{}", number % KEYS)
 }
 
-/// The number, repeated, so that a page of another write shows.
+/// It depends on the number throughout, so that a page of another write shows. Half of it can be compressed.
 fn value(number: usize) -> Vec<u8> {
-    number.to_le_bytes().repeat(VALUE_BYTES / size_of::<usize>())
+    let mut value = number.to_le_bytes().repeat(VALUE_BYTES / size_of::<usize>());
+    for (byte, noise) in value.iter_mut().zip(noise(VALUE_BYTES / 2).bytes()) {
+        *byte ^= noise;
+    }
+    value
 }

@@ -9,6 +9,7 @@ use quorate_kit::rpc::{LIMIT, Rpc};
 use quorate_types::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
 use super::*;
+use crate::support::noise;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -42,7 +43,7 @@ impl Client {
 
     /// Several keys are one transaction, which v2 does not have.
     pub fn put(&self, keys: &[String], value_bytes: usize) -> Result<(), String> {
-        let value = "v".repeat(value_bytes);
+        let value = noise(value_bytes);
         let message = |key: &String| pb::PutRequest {
             key: key.clone().into(),
             value: value.clone().into(),

@@ -4,6 +4,7 @@ use prost::Message;
 use quorate_types::proto::etcdserverpb::LeaseGrantRequest;
 
 use super::*;
+use crate::support::noise;
 
 #[test]
 fn a_write_counts_against_the_share_after_its_caller_has_given_up() {
@@ -19,7 +20,7 @@ fn a_write_counts_against_the_share_after_its_caller_has_given_up() {
     let impatient = cluster.client_of(&[leader]).within(Duration::from_millis(100));
     wait_for(async move {
         for _ in 0..12 {
-            impatient.put("/a/1", vec![7; 1_000_000]).await.unwrap_err();
+            impatient.put("/a/1", noise(1_000_000)).await.unwrap_err();
         }
     });
     cluster[1 - leader].resume();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::DELAY;
 use crate::monitoring::{LIMIT, put, v2, watch};
-use crate::support::{self, DELETE, PUT, RANGE, TXN};
+use crate::support::{self, DELETE, PUT, RANGE, TXN, noise};
 
 pub const KEYS: u32 = 200;
 pub const V2_KEYS: u32 = 6;
@@ -96,7 +96,7 @@ impl Load {
     fn batched_puts(&mut self, rpc: &Rpc) {
         let puts = (0..KEYS).map(|nth| async move {
             let began = Instant::now();
-            support::put(rpc, format!("/k/{nth}"), vec![0; VALUE_BYTES])
+            support::put(rpc, format!("/k/{nth}"), noise(VALUE_BYTES))
                 .await
                 .unwrap();
             Call {

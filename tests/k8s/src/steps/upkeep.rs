@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
 use crate::controller::{self, Actions};
@@ -114,7 +115,9 @@ pub fn space(settings: &Settings) -> String {
     allow(false);
 
     release.wait_ready(1);
-    let put = |number: usize| release.exec(&format!("put {number} {}", "x".repeat(100_000)));
+    // Random, because the store compresses values.
+    let value = Alphanumeric.sample_string(&mut rand::rng(), 100_000);
+    let put = |number: usize| release.exec(&format!("put {number} {value}"));
     assert!((0..40).any(|number| put(number).is_err_and(|error| error.contains("space exceeded"))));
     release.wait_status("NoSpace");
     release.apply(&spec("local", "3Gi", "64Mi"));
