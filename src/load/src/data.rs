@@ -80,25 +80,15 @@ pub fn prefix_end(prefix: &str) -> Bytes {
     quorate_types::key_range::prefix_end(prefix.as_bytes()).into()
 }
 
-/// A block of bytes from which values are cut without copying. Every 16 bytes come twice, so that a compressed RAM disk
-/// can hold large data.
+/// A block of bytes from which values are cut without copying. They are random, so that compression flatters no server.
 #[derive(Clone)]
 pub struct Values(Bytes);
 
 impl Values {
     pub fn new() -> Self {
         let mut random = Random::new(7);
-        Self(
-            (0..32 * 1024)
-                .flat_map(|_| {
-                    let part = [random.draw(), random.draw()];
-                    [part, part]
-                })
-                .flatten()
-                .flat_map(u64::to_le_bytes)
-                .collect::<Vec<u8>>()
-                .into(),
-        )
+        let words = (0..128 * 1024).map(|_| random.draw());
+        Self(words.flat_map(u64::to_le_bytes).collect())
     }
 
     pub fn cut(&self, random: &mut Random, bytes: usize) -> Bytes {
