@@ -91,9 +91,21 @@ fn compare_measures_everyday_load() {
 }
 
 #[test]
-fn compare_restarts_and_disturbs_a_large_store() {
-    compare(&quorate(), None, &["large-store"], "");
-    compare(&quorate(), None, &["large-busy"], STABLE_CLUSTER);
+fn compare_restarts_a_large_store() {
+    compare(&quorate(), None, &["large-store", "value-sizes"], "");
+}
+
+#[test]
+fn compare_runs_real_objects_on_limited_volumes() {
+    quorate_kit::requires!(Mounts);
+    compare(
+        &quorate(),
+        None,
+        &["pods-store", "pods-expiry", "pods-resume", "kube"],
+        "",
+    );
+    let flags = format!("{STABLE_CLUSTER} --encrypted --seconds 12");
+    compare(&quorate(), None, &["pods-cluster"], &flags);
 }
 
 #[test]

@@ -44,9 +44,11 @@ compare: etcd and Quorate in turn, under the same clients
   --join-mib N        MiB of data in `join`, `defrag` and `timeline` (default 1024)
   --join-value N      bytes of each value of it (default 1024)
   --join-rate N       puts per second during `join`, `defrag`, `slow-*`, `sites-*` and `timeline` (default 100; 25 with --sites)
-  --large-mib N       MiB of data in the `large-*` scenarios (default 3277)
+  --large-mib N       MiB of data in `large-store` (default 3277)
   --large-keys N      keys that hold it (default 1000000)
-  --large-rate N      updates per second in `large-busy` (default 13000)
+  --nodes N           nodes of the Kubernetes cluster in the `pods-*` scenarios (default 5000)
+  --rate-percent N    the share of their writes that `pods-cluster` offers (default 100)
+  --encrypted         random bytes in place of Kubernetes' objects, as with encryption at rest
   --apiserver PATH    the kube-apiserver of the scenarios `apiserver` and `slow-apiserver`
   --targets           run the workloads that have targets, and print which targets are met
   --tls               TLS between clients and server, with client certificates
@@ -108,7 +110,9 @@ pub fn parse(words: impl Iterator<Item = String>) -> Result<Option<Options>, Bad
             "--sites" => flags.sites = true,
             "--large-mib" => flags.large_mib = Some(positive(&flag, &value()?)? as u64),
             "--large-keys" => flags.large_keys = Some(positive(&flag, &value()?)? as u64),
-            "--large-rate" => flags.large_rate = Some(positive(&flag, &value()?)? as u64),
+            "--nodes" => flags.nodes = Some(positive(&flag, &value()?)? as u64),
+            "--rate-percent" => flags.rate_percent = Some(positive(&flag, &value()?)? as u64),
+            "--encrypted" => flags.encrypted = true,
             "--apiserver" => flags.apiserver = Some(value()?.into()),
             "--plot" => flags.plot = Some(value()?.into()),
             "--conns" => flags.conns = Some(positive(&flag, &value()?)?),
@@ -175,7 +179,9 @@ struct Flags {
     rates: Option<Vec<usize>>,
     large_mib: Option<u64>,
     large_keys: Option<u64>,
-    large_rate: Option<u64>,
+    nodes: Option<u64>,
+    rate_percent: Option<u64>,
+    encrypted: bool,
     apiserver: Option<PathBuf>,
     plot: Option<PathBuf>,
 }
@@ -214,7 +220,8 @@ impl Flags {
         sizes.join_rate = self.join_rate.unwrap_or(sizes.join_rate);
         sizes.large_bytes = self.large_mib.map_or(sizes.large_bytes, |mib| mib << 20);
         sizes.large_keys = self.large_keys.unwrap_or(sizes.large_keys);
-        sizes.large_rate = self.large_rate.unwrap_or(sizes.large_rate);
+        sizes.nodes = self.nodes.unwrap_or(sizes.nodes);
+        sizes.rate_percent = self.rate_percent.unwrap_or(sizes.rate_percent);
         let etcds = match (self.alone, self.etcds.is_empty()) {
             (true, true) => Vec::new(),
             (true, false) => return Err(BadArgument("--alone excludes --etcd".into())),
@@ -282,6 +289,7 @@ impl Flags {
                 .limit
                 .unwrap_or(Limit::Time(Duration::from_millis(if quick { 700 } else { 4_000 }))),
             sizes,
+            encrypted: self.encrypted,
             tls: self.tls,
             peer_tls: self.peer_tls,
             users: self.users,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
@@ -10,11 +10,14 @@ use quorate_load::closed_loop::{Limit, Outcome, Step, Worker, drive};
 use quorate_load::data::{Random, Values, scattered};
 use quorate_load::grpc::{Caller, Pool, Rpc};
 use quorate_load::paced;
-use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use quorate_types::proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+};
 
 use crate::catalogue::Workload;
 use crate::cluster::{Cluster, Via};
-use crate::meter::{ELECTIONS, Meter, Metrics};
+use crate::meter::{ELECTIONS, Meter, Metrics, wait_until_idle};
+use crate::objects::Objects;
 use crate::options::Options;
 use crate::timeline::Timeline;
 
@@ -22,6 +25,8 @@ pub const LOADERS: usize = 100;
 const TRICKLE_PUTS: usize = 4;
 /// Longer than etcd's commit interval of 100 ms.
 const TRICKLE_PAUSE: Duration = Duration::from_millis(150);
+/// Longer than our commit interval of a second.
+const COMMIT_PAUSE: Duration = Duration::from_millis(1200);
 
 /// One row of measurements, before medians.
 #[derive(Clone, Debug)]
@@ -36,6 +41,7 @@ pub struct Sample {
 pub struct Bench<'a> {
     pub options: &'a Options,
     pub values: Values,
+    pub objects: Objects,
     pub cluster: Cluster,
     pub workload: Workload,
     /// Operations per second of all clients together. `None`: the clients run in a closed loop.
@@ -114,12 +120,18 @@ impl Bench<'_> {
     /// so we end it here.
     pub async fn load(&self, keys: u64, value_bytes: usize, key: fn(u64) -> Bytes) -> anyhow::Result<Revisions> {
         let revisions = self.fill(keys, value_bytes, key).await?;
+        self.trickle().await?;
+        Ok(revisions)
+    }
+
+    /// The writes after [`Self::load`].
+    pub async fn trickle(&self) -> anyhow::Result<()> {
         let mut caller = Caller::connect(&self.cluster.any()).await?;
         for _ in 0..TRICKLE_PUTS {
             tokio::time::sleep(TRICKLE_PAUSE).await;
             put(&mut caller, "/trickle".into(), "after the load".into()).await?;
         }
-        Ok(revisions)
+        Ok(())
     }
 
     /// Puts `keys` keys, one per request and in scattered order. Returns each key's revision.
@@ -150,6 +162,33 @@ impl Bench<'_> {
         let mut caller = Caller::connect(&self.cluster.any()).await?;
         let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
         Ok(response.header.context("a response without a header")?.revision)
+    }
+
+    /// Compacts all history, and returns the time until it was removed.
+    pub async fn compact(&self) -> anyhow::Result<Duration> {
+        let request = CompactionRequest {
+            revision: self.revision().await?,
+            physical: true,
+        };
+        let mut caller = Caller::connect(&self.cluster.any()).await?;
+        let began = Instant::now();
+        caller.unary::<CompactionResponse>(Rpc::Compact, &request).await?;
+        Ok(began.elapsed())
+    }
+
+    /// Waits until both kinds of servers have committed what they have applied.
+    pub async fn settle(&self) -> anyhow::Result<()> {
+        tokio::time::sleep(COMMIT_PAUSE).await;
+        wait_until_idle(&self.cluster.pids()).await
+    }
+
+    /// Runs `work` on the idle server. Returns the CPU time of all members until they are idle again.
+    pub async fn cpu_of(&self, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<Duration> {
+        wait_until_idle(&self.cluster.pids()).await?;
+        let before = self.cluster.cpu_time()?;
+        work.await?;
+        wait_until_idle(&self.cluster.pids()).await?;
+        Ok(self.cluster.cpu_time()? - before)
     }
 
     /// Fails unless the revision rose by exactly `writes` since `before`. So no write was lost or applied twice.

@@ -48,7 +48,11 @@ pub enum Workload {
     Defrag,
     CompactDefrag,
     LargeStore,
-    LargeBusy,
+    ValueSizes,
+    PodsStore,
+    PodsExpiry,
+    PodsResume,
+    PodsCluster,
     ApiServer,
     SlowLeader,
     SlowFollower,
@@ -61,7 +65,7 @@ pub enum Workload {
 }
 
 /// All workloads, with name and description.
-const ALL: [(Workload, &str, &str); 47] = [
+const ALL: [(Workload, &str, &str); 51] = [
     (W::Idle, "idle", "scenario: no client; CPU and memory"),
     (
         W::Floor,
@@ -117,7 +121,7 @@ const ALL: [(Workload, &str, &str); 47] = [
     (
         W::Kube,
         "kube",
-        "59 % get, 40 % optimistic writes, 1 % lists in pages of 500, ten watches with prev_kv; 1 KB",
+        "59 % get, 40 % optimistic writes, 1 % lists in pages of 500, ten watches with prev_kv; real objects",
     ),
     (
         W::Watch100,
@@ -200,9 +204,29 @@ const ALL: [(Workload, &str, &str); 47] = [
         "scenario: --large-mib of data in --large-keys keys; memory, reads, restart after a kill",
     ),
     (
-        W::LargeBusy,
-        "large-busy",
-        "scenario: that data under 13,000 updates a second, with a compaction, a backup and a new member",
+        W::ValueSizes,
+        "value-sizes",
+        "scenario: the space that random values of 256 B to 100 KB take",
+    ),
+    (
+        W::PodsStore,
+        "pods-store",
+        "scenario: 10,000 pods on a limited volume; space, device operations, CPU of lists and hashes",
+    ),
+    (
+        W::PodsExpiry,
+        "pods-expiry",
+        "scenario: the compaction of 250,000 expired events; CPU, bytes written",
+    ),
+    (
+        W::PodsResume,
+        "pods-resume",
+        "scenario: 300 watchers resume before 100,000 events; CPU",
+    ),
+    (
+        W::PodsCluster,
+        "pods-cluster",
+        "scenario: the data and writes of --nodes for --seconds, with compactions, a cold restart and a replacement",
     ),
     (
         W::ApiServer,
@@ -266,15 +290,17 @@ impl Workload {
                 | W::Defrag
                 | W::CompactDefrag
                 | W::LargeStore
+                | W::ValueSizes
                 | W::ApiServer
-        ) || self.needs_cluster() && self != W::GetFollower
+        ) || self.needs_volumes()
+            || self.needs_cluster() && self != W::GetFollower
     }
 
     /// Whether the workload needs several members.
     pub fn needs_cluster(self) -> bool {
         matches!(
             self,
-            W::GetFollower | W::LeaderKill | W::LeaderStop | W::LeaderMove | W::Rolling | W::Join | W::LargeBusy
+            W::GetFollower | W::LeaderKill | W::LeaderStop | W::LeaderMove | W::Rolling | W::Join
         ) || self.slows_a_disk()
             || self.needs_sites()
     }
@@ -284,6 +310,11 @@ impl Workload {
             self,
             W::SitesLeases | W::SitesRequests | W::SitesStarved | W::SitesLossy
         )
+    }
+
+    /// Whether each member gets a block device of its own, which needs root.
+    pub fn needs_volumes(self) -> bool {
+        matches!(self, W::PodsStore | W::PodsExpiry | W::PodsResume | W::PodsCluster)
     }
 
     pub fn slows_a_disk(self) -> bool {
@@ -332,7 +363,7 @@ pub fn default_set(quick: bool, members: usize) -> Vec<Workload> {
     ALL.iter()
         .map(|(workload, ..)| *workload)
         .filter(|workload| workload.fits(members) && (quick || !workload.is_scenario()))
-        .filter(|workload| !workload.needs_apiserver() && !workload.needs_sites())
+        .filter(|workload| !workload.needs_apiserver() && !workload.needs_sites() && !workload.needs_volumes())
         .collect()
 }
 
@@ -353,12 +384,10 @@ pub fn select(names: &str, members: usize) -> Result<Vec<Workload>, SelectError>
         let matching: Vec<_> = ALL
             .iter()
             .filter(|(workload, full, _)| match name {
-                "all" | "cluster" if workload.needs_sites() => false,
+                "all" | "cluster" if workload.needs_sites() || workload.needs_volumes() => false,
                 "all" => true,
                 "default" => !workload.is_scenario(),
-                "cluster" => {
-                    workload.needs_cluster() && !matches!(workload, W::LargeBusy | W::SlowApiServer | W::Timeline)
-                }
+                "cluster" => workload.needs_cluster() && !matches!(workload, W::SlowApiServer | W::Timeline),
                 _ => *full == name || full.starts_with(&group),
             })
             .map(|(workload, ..)| *workload)
@@ -383,7 +412,7 @@ pub fn listing() -> String {
         .iter()
         .map(|(_, name, about)| format!("{name:16} {about}\n"))
         .collect();
-    out.push_str("\ngroups: paced, large, put, get, list, cas, watch, lease, v2, leader, slow, cluster (workloads that need --members 3 or more),\n        sites (need --sites), default (all but the scenarios), all (but sites)\n");
+    out.push_str("\ngroups: paced, put, get, list, cas, watch, lease, v2, leader, slow, cluster (workloads that need --members 3 or more),\n        sites (need --sites), pods (need root), default (all but the scenarios), all (but sites and pods)\n");
     out
 }
 
@@ -398,7 +427,7 @@ mod tests {
             select("memory,get-ser,get", 1).unwrap(),
             [W::Memory, W::GetSerializable, W::GetLinearizable]
         );
-        assert_eq!(select("all,sites", 5).unwrap().len(), ALL.len());
+        assert_eq!(select("all,sites,pods", 5).unwrap().len(), ALL.len());
         assert_eq!(select("default", 1).unwrap(), default_set(false, 1));
         assert!(select("pu", 1).is_err());
     }

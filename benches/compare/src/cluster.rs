@@ -148,6 +148,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Limits the volumes of the present members and of later ones.
+    pub fn limit_volumes(&mut self) -> anyhow::Result<()> {
+        self.settings.are_volumes_limited = true;
+        self.nodes.iter().try_for_each(|node| node.volume()?.limit())
+    }
+
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
@@ -296,7 +302,11 @@ impl Cluster {
     /// successful call began. The member does not serve yet.
     pub async fn add_member(&mut self) -> anyhow::Result<(usize, Instant)> {
         let leader = self.leadership().await?.leader;
-        let layout = NodeLayout::prepare(&self.parent, format!("m{}", self.started), &self.settings)?;
+        let parent = self.parent.clone();
+        let name = format!("m{}", self.started);
+        let settings = self.settings.clone();
+        // Making a volume takes seconds, in which the clients must go on.
+        let layout = tokio::task::spawn_blocking(move || NodeLayout::prepare(&parent, name, &settings)).await??;
         let request = MemberAddRequest {
             peer_ur_ls: vec![layout.peer_url(&self.settings)],
             ..Default::default()

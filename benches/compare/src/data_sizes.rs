@@ -26,11 +26,15 @@ pub struct DataSizes {
     pub join_value_bytes: u64,
     /// Puts per second during `join`, `defrag`, `slow-*`, `sites-*` and `timeline`.
     pub join_rate: u64,
-    /// Size of the data in the `large-*` scenarios, in bytes of keys and values.
+    /// Size of the data in `large-store`, in bytes of keys and values.
     pub large_bytes: u64,
     pub large_keys: u64,
-    /// Updates per second in `large-busy`. Each object is updated every ten seconds.
-    pub large_rate: u64,
+    /// The size of the Kubernetes cluster in the `pods-*` scenarios.
+    pub nodes: u64,
+    /// The share of its writes that `pods-cluster` offers.
+    pub rate_percent: u64,
+    /// Bytes of values for each size of `value-sizes`.
+    pub bytes_per_size: u64,
     /// Objects that the API server holds.
     pub apiserver_objects: u64,
     /// Wrong passwords per second in `login-flood`.
@@ -42,6 +46,13 @@ pub struct DataSizes {
     pub reaction: Duration,
     /// Length of the warm-up before each window.
     pub warm_up: Duration,
+}
+
+impl DataSizes {
+    /// Room for the objects, their history and the log.
+    pub fn volume_bytes(&self) -> u64 {
+        (2 << 30) + self.nodes * (2 << 20)
+    }
 }
 
 pub const FULL: DataSizes = DataSizes {
@@ -59,7 +70,9 @@ pub const FULL: DataSizes = DataSizes {
     join_rate: 100,
     large_bytes: 3_277 << 20,
     large_keys: 1_000_000,
-    large_rate: 13_000,
+    nodes: 5_000,
+    rate_percent: 100,
+    bytes_per_size: 16 << 20,
     apiserver_objects: 5_000,
     login_rate: 1_000,
     held_leases: 10_000,
@@ -83,7 +96,9 @@ pub const QUICK: DataSizes = DataSizes {
     join_rate: 100,
     large_bytes: 2 << 20,
     large_keys: 2_000,
-    large_rate: 50,
+    nodes: 10,
+    rate_percent: 1_000,
+    bytes_per_size: 200_000,
     apiserver_objects: 100,
     login_rate: 20,
     held_leases: 20,

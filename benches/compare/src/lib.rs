@@ -5,10 +5,10 @@
 //! 1. [`args`] parses the command line; [`suite`] orders rounds, workloads and servers; [`dispatch`] starts a workload.
 //! 2. [`targets`], [`stalls`], [`report`], [`plot`], [`environment`] and [`table`] produce the output.
 //! 3. [`workload`] has the measurements with closed-loop clients, and [`scenario`] all others.
-//! 4. [`mod@bench`] has their shared steps; [`meter`] measures a window; [`response_scan`] checks large responses.
-//! 5. [`options`], [`catalogue`] and [`data_sizes`] describe a run; [`timeline`] holds latencies over time.
+//! 4. [`mod@bench`] and [`bulk_load`] have their shared steps; [`meter`] measures a window; [`response_scan`] checks large responses.
+//! 5. [`options`], [`catalogue`], [`data_sizes`] and [`objects`] describe a run; [`timeline`] holds latencies over time.
 //! 6. [`cluster`] and [`node`] run the servers, with [`program`], [`process`], [`ports`], [`tls`], [`delay_proxy`],
-//!    [`sites`] and [`slow_disk`].
+//!    [`sites`], [`slow_disk`] and [`volume`].
 //!
 //! The clients are those of [`quorate_load`].
 
@@ -16,6 +16,7 @@
 
 pub mod args;
 pub mod bench;
+pub mod bulk_load;
 pub mod catalogue;
 pub mod cluster;
 pub mod data_sizes;
@@ -24,6 +25,7 @@ pub mod dispatch;
 pub mod environment;
 pub mod meter;
 pub mod node;
+pub mod objects;
 pub mod options;
 pub mod plot;
 pub mod ports;
@@ -40,6 +42,7 @@ pub mod table;
 pub mod targets;
 pub mod timeline;
 pub mod tls;
+pub mod volume;
 pub mod workload;
 
 use std::process::ExitCode;

@@ -19,6 +19,7 @@ use crate::program::Program;
 use crate::sites::PeerPorts;
 use crate::slow_disk::{SlowDisk, Wrapper};
 use crate::tls::TlsMaterial;
+use crate::volume::Volume;
 
 /// How long a server may take to respond after its start. It reads a large file completely first.
 const START_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -44,11 +45,17 @@ pub struct ClusterSettings {
     pub users: bool,
     /// What the members run under, so that their disks can be made slow.
     pub wrapper: Option<Wrapper>,
+    /// Each member gets a [`Volume`] of this size.
+    pub volume_bytes: Option<u64>,
+    /// The volumes of new members have their limits from the start.
+    pub are_volumes_limited: bool,
 }
 
 /// The directory and the addresses of a member.
 pub struct NodeLayout {
     name: String,
+    // Declared before `dir`, so that it is unmounted before that is deleted.
+    volume: Option<Volume>,
     dir: tempfile::TempDir,
     client_addr: SocketAddr,
     peer_addr: SocketAddr,
@@ -69,14 +76,25 @@ impl NodeLayout {
         let proxy = settings
             .round_trip
             .map(|round_trip| DelayProxy::to(peer_addr, round_trip));
+        let volume = settings.volume_bytes.map(|bytes| Volume::create(dir.path(), bytes));
+        let volume = volume.transpose()?;
+        if settings.are_volumes_limited {
+            volume.iter().try_for_each(Volume::limit)?;
+        }
         Ok(Self {
             name,
+            volume,
             dir,
             client_addr: ports::free()?,
             peer_addr,
             proxy: proxy.transpose()?,
             group: None,
         })
+    }
+
+    fn data_dir(&self) -> PathBuf {
+        let parent = self.volume.as_ref().map_or(self.dir.path(), |volume| &volume.path);
+        parent.join("data")
     }
 
     pub fn peer_ports(&self) -> PeerPorts {
@@ -170,7 +188,11 @@ impl Node {
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.layout.dir.path().join("data")
+        self.layout.data_dir()
+    }
+
+    pub fn volume(&self) -> anyhow::Result<&Volume> {
+        self.layout.volume.as_ref().context("this member has no volume")
     }
 
     /// Delays each sync of this member from now on. This needs [`ClusterSettings::wrapper`].
@@ -228,20 +250,13 @@ impl Node {
 
     /// Evicts the stopped server's files from the page cache, so that the next start reads them from disk.
     pub fn drop_page_cache(&self) -> anyhow::Result<()> {
-        let mut dirs = vec![self.data_dir()];
-        while let Some(dir) = dirs.pop() {
-            for entry in fs::read_dir(&dir).with_context(|| format!("read {}", dir.display()))? {
-                let path = entry.context("read a data directory")?.path();
-                if path.is_dir() {
-                    dirs.push(path);
-                } else if path.is_file() {
-                    let file = File::open(&path).with_context(|| format!("open {}", path.display()))?;
-                    file.sync_all().context("sync before eviction")?; // dirty pages can't be dropped
-                    quorate_os::fs::evict_from_cache(&file).context("evict a file")?;
-                }
-            }
-        }
-        Ok(())
+        evict(self.data_dir())
+    }
+
+    /// Like [`Self::drop_page_cache`], while the clients of this thread go on.
+    pub async fn evict_in_background(&self) -> anyhow::Result<()> {
+        let dir = self.data_dir();
+        tokio::task::spawn_blocking(move || evict(dir)).await?
     }
 
     /// Fails with the end of the log if the process has exited by itself.
@@ -315,6 +330,23 @@ impl Node {
 
 const LOG: &str = "log";
 
+fn evict(dir: PathBuf) -> anyhow::Result<()> {
+    let mut dirs = vec![dir];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).with_context(|| format!("read {}", dir.display()))? {
+            let path = entry.context("read a data directory")?.path();
+            if path.is_dir() {
+                dirs.push(path);
+            } else if path.is_file() {
+                let file = File::open(&path).with_context(|| format!("open {}", path.display()))?;
+                file.sync_all().context("sync before eviction")?; // dirty pages can't be dropped
+                quorate_os::fs::evict_from_cache(&file).context("evict a file")?;
+            }
+        }
+    }
+    Ok(())
+}
+
 async fn probe(endpoint: &Endpoint, key: Option<&[u8]>) -> anyhow::Result<()> {
     let request = RangeRequest::single(key.unwrap_or(b"none").to_vec());
     let response: RangeResponse = Caller::connect(endpoint).await?.unary(Rpc::Range, &request).await?;
@@ -345,11 +377,12 @@ fn command(
         let group = format!("--regid={group}");
         words.extend(["setpriv", &group, "--keep-groups", "--pdeathsig=keep", "--"].map(OsString::from));
     }
+    words.extend(layout.volume.iter().flat_map(Volume::words));
     if let Some(wrapper) = &settings.wrapper {
         words.extend(wrapper.words(layout.dir.path()));
     }
     words.extend([program.path.clone().into(), format!("--name={}", layout.name).into()]);
-    words.push(with_path("--data-dir=", &layout.dir.path().join("data")));
+    words.push(with_path("--data-dir=", &layout.data_dir()));
     for flag in [
         format!("--listen-client-urls={scheme}://{client}"),
         format!("--advertise-client-urls={scheme}://{client}"),

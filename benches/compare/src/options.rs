@@ -30,6 +30,8 @@ pub struct Options {
     pub rounds: usize,
     pub limit: Limit,
     pub sizes: DataSizes,
+    /// Kubernetes' objects are replaced by random bytes.
+    pub encrypted: bool,
     pub tls: bool,
     pub peer_tls: bool,
     pub users: bool,

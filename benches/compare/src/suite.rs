@@ -13,6 +13,7 @@ use crate::cluster::Cluster;
 use crate::dispatch;
 use crate::environment::Environment;
 use crate::node::ClusterSettings;
+use crate::objects::Objects;
 use crate::options::Options;
 use crate::plot;
 use crate::program::Program;
@@ -85,7 +86,7 @@ async fn run(options: &Options) -> anyhow::Result<usize> {
         round_trip: options.round_trip,
         sites: options.sites,
         users: options.users,
-        wrapper: None,
+        ..ClusterSettings::default()
     };
     let slows_a_disk = options.workloads.iter().any(|workload| workload.slows_a_disk());
     let wrapper = slows_a_disk.then(|| Wrapper::compile(scratch.path())).transpose()?;
@@ -96,6 +97,7 @@ async fn run(options: &Options) -> anyhow::Result<usize> {
         for &workload in &options.workloads {
             let settings = ClusterSettings {
                 wrapper: wrapper.clone().filter(|_| workload.slows_a_disk()),
+                volume_bytes: workload.needs_volumes().then(|| options.sizes.volume_bytes()),
                 ..settings.clone()
             };
             let mut order: Vec<&Program> = programs.iter().collect();
@@ -172,6 +174,7 @@ async fn run_workload(
     let mut bench = Bench {
         options,
         values: values.clone(),
+        objects: Objects::new(options.encrypted)?,
         cluster,
         workload,
         rate: None,

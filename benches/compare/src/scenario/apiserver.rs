@@ -3,7 +3,7 @@
 //!
 //! In `slow-apiserver` it talks to one member only, as with kubeadm, and that member's disk becomes slow.
 
-mod server;
+pub mod server;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! A mix like that of a Kubernetes API server: linearizable gets, optimistic creates, updates and deletes, lists in
 //! pages of 500 whose later pages are pinned to the revision of the first one, and one watch with `prev_kv` per
-//! resource.
+//! resource. The values are [real objects](crate::objects).
 //!
 //! Each object has one writer, so only one response to each read is correct.
 
@@ -10,21 +10,34 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{anyhow, ensure};
 use bytes::Bytes;
 use quorate_load::closed_loop::{Step, Worker};
-use quorate_load::data::{self, Values};
+use quorate_load::data;
 use quorate_load::grpc::{Caller, Rpc, frame};
-use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 
 use super::cas::{Owned, change};
 use super::prefix_watches::Watches;
 use crate::bench::Bench;
-use crate::response_scan;
+use crate::objects::{Kind, Objects};
+use crate::{bulk_load, response_scan};
 
-const VALUE_BYTES: usize = 1024;
 const RESOURCES: u64 = 10;
 const PAGE: i64 = 500;
 
 fn prefix(resource: u64) -> String {
     format!("/registry/resource-{resource}/")
+}
+
+/// One resource in ten has pods. The others have small objects.
+fn kind_of(resource: u64) -> Kind {
+    match resource {
+        0 => Kind::Pod,
+        1..5 => Kind::Event,
+        _ => Kind::NodeLease,
+    }
+}
+
+fn object_value(objects: &Objects, number: u64) -> Bytes {
+    objects.get(kind_of(number % RESOURCES), number / RESOURCES)
 }
 
 fn object_key(number: u64) -> Bytes {
@@ -34,11 +47,13 @@ fn object_key(number: u64) -> Bytes {
 }
 
 pub async fn mix(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let revisions = bench
-        .load(bench.options.sizes.kube_objects, VALUE_BYTES, object_key)
-        .await?;
+    let count = bench.options.sizes.kube_objects;
+    let objects = bench.objects.clone();
+    let put = move |number| PutRequest::new(object_key(number), object_value(&objects, number), 0);
+    let revisions = bulk_load::run(bench, count, 1, put).await?;
+    bench.trickle().await?;
     let endpoints = bench.cluster.endpoints(bench.options.via).await?;
-    let mut watches = Watches::open(bench, &endpoints[..1], (0..RESOURCES).map(prefix)).await?;
+    let mut watches = Watches::open(bench, &endpoints[..1], (0..RESOURCES).map(prefix), |_| ()).await?;
     let writes = Arc::new(AtomicU64::new(0));
     for clients in bench.clients() {
         let pool = bench.pool(clients).await?;
@@ -48,7 +63,7 @@ pub async fn mix(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             .map(|client| {
                 Ok(ApiServer {
                     caller: pool.caller(client),
-                    values: bench.values.clone(),
+                    objects: bench.objects.clone(),
                     owned: Owned::new(client, clients, &revisions)?,
                     writes: Arc::clone(&writes),
                 })
@@ -64,7 +79,7 @@ pub async fn mix(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 struct ApiServer {
     caller: Caller,
-    values: Values,
+    objects: Objects,
     owned: Owned,
     writes: Arc<AtomicU64>,
 }
@@ -102,7 +117,7 @@ impl ApiServer {
         let number = self.owned.pick();
         let known = self.owned.revision(number);
         let delete = known != 0 && self.owned.random.below(10) == 0;
-        let value = (!delete).then(|| self.values.cut(&mut self.owned.random, VALUE_BYTES));
+        let value = (!delete).then(|| object_value(&self.objects, number));
         let revision = change(&mut self.caller, object_key(number), known, value).await?;
         self.owned.set_revision(number, if delete { 0 } else { revision });
         self.writes.fetch_add(1, Ordering::Relaxed);
@@ -110,40 +125,49 @@ impl ApiServer {
     }
 
     async fn list(&mut self) -> anyhow::Result<()> {
-        let prefix = prefix(self.owned.random.below(RESOURCES));
-        let range_end = data::prefix_end(&prefix);
-        let mut request = RangeRequest {
-            key: prefix.into(),
-            range_end,
-            limit: PAGE,
-            ..Default::default()
-        };
-        let mut expected = None;
-        loop {
-            let response = self.caller.unary_raw(Rpc::Range, frame(&request)).await?;
-            let page = response_scan::range_summary(&response).map_err(|_| anyhow!("a page is malformed"))?;
-            ensure!(
-                page.count == expected.unwrap_or(page.count),
-                "a pinned page counts {page:?}, not {expected:?}"
-            );
-            ensure!(
-                page.kvs == page.count.min(PAGE as u64),
-                "a page came incomplete: {page:?}"
-            );
-            ensure!(page.more == (page.count > page.kvs), "`more` is wrong: {page:?}");
-            ensure!(
-                page.kvs == 0 || page.smallest > VALUE_BYTES,
-                "a page came without values: {page:?}"
-            );
-            if !page.more {
-                return Ok(());
-            }
-            if request.revision == 0 {
-                request.revision = i64::try_from(page.revision).map_err(|_| anyhow!("revision beyond i64"))?;
-            }
-            request.key = [page.last_key, b"\0"].concat().into();
-            expected = Some(page.count - page.kvs);
+        let resource = self.owned.random.below(RESOURCES);
+        let value_bytes_min = self.objects.shortest(kind_of(resource));
+        list(&mut self.caller, prefix(resource), value_bytes_min).await?;
+        Ok(())
+    }
+}
+
+/// Lists a prefix in pages. Returns the number of pairs.
+pub async fn list(caller: &mut Caller, prefix: String, value_bytes_min: usize) -> anyhow::Result<u64> {
+    let mut listed = 0;
+    let range_end = data::prefix_end(&prefix);
+    let mut request = RangeRequest {
+        key: prefix.into(),
+        range_end,
+        limit: PAGE,
+        ..Default::default()
+    };
+    let mut expected = None;
+    loop {
+        let response = caller.unary_raw(Rpc::Range, frame(&request)).await?;
+        let page = response_scan::range_summary(&response).map_err(|_| anyhow!("a page is malformed"))?;
+        ensure!(
+            page.count == expected.unwrap_or(page.count),
+            "a pinned page counts {page:?}, not {expected:?}"
+        );
+        ensure!(
+            page.kvs == page.count.min(PAGE as u64),
+            "a page came incomplete: {page:?}"
+        );
+        ensure!(page.more == (page.count > page.kvs), "`more` is wrong: {page:?}");
+        ensure!(
+            page.kvs == 0 || page.smallest > value_bytes_min,
+            "a page came without values: {page:?}"
+        );
+        listed += page.kvs;
+        if !page.more {
+            return Ok(listed);
         }
+        if request.revision == 0 {
+            request.revision = i64::try_from(page.revision).map_err(|_| anyhow!("revision beyond i64"))?;
+        }
+        request.key = [page.last_key, b"\0"].concat().into();
+        expected = Some(page.count - page.kvs);
     }
 }
 

@@ -9,6 +9,7 @@ use prost::Message;
 use quorate_load::grpc::{Endpoint, Pool, RequestStream, ResponseStream};
 use quorate_load::watch;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use quorate_types::proto::mvccpb::KeyValue;
 use quorate_types::proto::mvccpb::event::EventType;
 use tokio::task::JoinSet;
 
@@ -27,6 +28,7 @@ impl Watches {
         bench: &Bench<'_>,
         endpoints: &[Endpoint],
         prefixes: impl Iterator<Item = String>,
+        on_event: impl Fn(&KeyValue) + Clone + Send + 'static,
     ) -> anyhow::Result<Self> {
         let start_revision = bench.revision().await? + 1;
         let pool = Pool::connect(endpoints, endpoints.len()).await?;
@@ -39,7 +41,12 @@ impl Watches {
                 ..WatchCreateRequest::prefix(prefix)
             };
             let (requests, responses) = watch::open(pool.caller(at), [watcher]).await?;
-            readers.spawn(read_events(requests, responses, Arc::clone(&delivered)));
+            readers.spawn(read_events(
+                requests,
+                responses,
+                Arc::clone(&delivered),
+                on_event.clone(),
+            ));
         }
         Ok(Self { delivered, readers })
     }
@@ -70,6 +77,7 @@ async fn read_events(
     _open: RequestStream,
     mut responses: ResponseStream,
     delivered: Arc<AtomicU64>,
+    on_event: impl Fn(&KeyValue),
 ) -> anyhow::Result<()> {
     let mut newest = 0;
     while let Some(message) = responses.next().await? {
@@ -85,6 +93,7 @@ async fn read_events(
                 kv.mod_revision
             );
             newest = kv.mod_revision;
+            on_event(kv);
             let is_create = event.r#type() == EventType::Put && kv.create_revision == kv.mod_revision;
             ensure!(
                 is_create || event.prev_kv.is_some(),

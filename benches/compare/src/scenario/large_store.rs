@@ -6,9 +6,10 @@ use anyhow::{Context, ensure};
 use quorate_load::closed_loop::{Step, Worker, drive};
 use quorate_load::data::{self, Random, Values};
 use quorate_load::grpc::{Caller, Rpc};
-use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse, RangeRequest, RangeResponse};
+use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 
 use crate::bench::{Bench, put};
+use crate::bulk_load::{self, TXN_BYTES_MAX};
 use crate::meter::{Sampler, mib, wait_until_idle};
 use crate::node::Node;
 use crate::scenario::memory::{check_acknowledged, count, disk_bytes, kill_under_load, largest, under_load_key};
@@ -18,20 +19,21 @@ const RESTART: &str = "restart after SIGKILL, s";
 const RESTART_COLD: &str = "… from an evicted page cache, s";
 
 const CLIENTS: usize = 16;
+const KEY_BYTES: u64 = 64;
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let keys = bench.options.sizes.large_keys;
     let cpu = bench.cluster.cpu_time()?;
     let began = Instant::now();
     let sampler = Sampler::start(bench.cluster.pids());
-    let value_bytes = super::load(bench).await?;
+    let value_bytes = load(bench).await?;
     let loading = began.elapsed();
     wait_until_idle(&bench.cluster.pids()).await?;
     let cpu = bench.cluster.cpu_time()? - cpu;
     let disk = disk_bytes(bench)?;
     let [get_rate, get_p99] = at_random(bench, value_bytes, false).await.context("gets")?;
     let [put_rate, put_p99] = at_random(bench, value_bytes, true).await.context("puts")?;
-    let compaction = compact(bench).await?;
+    let compaction = bench.compact().await?;
     let peak = sampler.finish().await?.largest();
 
     let warm = kill_and_restart(bench, false).await?;
@@ -58,15 +60,22 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn compact(bench: &Bench<'_>) -> anyhow::Result<Duration> {
-    let request = CompactionRequest {
-        revision: bench.revision().await?,
-        physical: true,
+/// Loads the keys in scattered order. Returns the size of each value.
+async fn load(bench: &mut Bench<'_>) -> anyhow::Result<usize> {
+    let keys = bench.options.sizes.large_keys;
+    let pair_bytes = bench.options.sizes.large_bytes / keys;
+    ensure!(
+        (KEY_BYTES..TXN_BYTES_MAX / 2).contains(&pair_bytes),
+        "--large-mib and --large-keys give {pair_bytes} bytes per key; expected {KEY_BYTES} to 512 KiB"
+    );
+    let value_bytes = (pair_bytes - KEY_BYTES) as usize;
+    let values = bench.values.clone();
+    let put = move |at| {
+        let key = data::memory_key(data::scattered(at, keys));
+        PutRequest::new(key, values.cut(&mut Random::new(at), value_bytes), 0)
     };
-    let mut caller = Caller::connect(&bench.cluster.any()).await?;
-    let began = Instant::now();
-    caller.unary::<CompactionResponse>(Rpc::Compact, &request).await?;
-    Ok(began.elapsed())
+    bulk_load::run(bench, keys, bulk_load::puts_per_txn(pair_bytes), put).await?;
+    Ok(value_bytes)
 }
 
 async fn kill_and_restart(bench: &mut Bench<'_>, evict: bool) -> anyhow::Result<Duration> {
