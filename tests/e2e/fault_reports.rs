@@ -177,7 +177,7 @@ fn free_pages_do_not_fill_the_quota() {
     let filling = rpc.clone();
     let revision = wait_for(async move {
         let mut revision = 0;
-        for number in 0..220 {
+        for number in 0..232 {
             let value = noise(100_000);
             revision = put_at(&filling, format!("{}", number % 20), value).await;
         }
