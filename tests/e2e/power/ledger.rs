@@ -103,10 +103,10 @@ fn key(number: usize) -> String {
     format!("{PREFIX}{}", number % KEYS)
 }
 
-/// It depends on the number throughout, so that a page of another write shows. Half of it can be compressed.
+/// The number, repeated, so that a page of another write shows. Noise in the second half keeps that from shrinking.
 fn value(number: usize) -> Vec<u8> {
     let mut value = number.to_le_bytes().repeat(VALUE_BYTES / size_of::<usize>());
-    for (byte, noise) in value.iter_mut().zip(noise(VALUE_BYTES / 2).bytes()) {
+    for (byte, noise) in value.iter_mut().rev().zip(noise(VALUE_BYTES / 2).bytes()) {
         *byte ^= noise;
     }
     value
