@@ -64,9 +64,12 @@ impl Objects {
         let mut random = Random::new(1);
         let mut of = |kind: Kind| {
             let pairs = RangeResponse::decode(Bytes::from_static(kind.stored()))?.kvs;
-            let values = pairs.into_iter().map(|pair| match is_encrypted {
-                true => random_bytes(&mut random, pair.value.len()),
-                false => pair.value,
+            let values = pairs.into_iter().map(|pair| {
+                if is_encrypted {
+                    random_bytes(&mut random, pair.value.len())
+                } else {
+                    pair.value
+                }
             });
             Ok::<_, prost::DecodeError>(values.collect())
         };
