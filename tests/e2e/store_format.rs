@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 
 use quorate_kit::background::wait_for;
 use quorate_kit::tools::{self, require};
-use quorate_kit::{Binary, Cluster, Config, Node, cluster, wait};
+use quorate_kit::{Binary, Cluster, Config, Node, cluster, requires, wait};
 
 use crate::cluster::snapshots::write_until_purged;
 use crate::support::{self, TestDir, binary, noise};
@@ -148,6 +148,7 @@ fn a_member_of_the_last_release_makes_no_other_one_exceed_its_quota() {
 
 #[test]
 fn an_upgraded_member_compresses_its_old_values_instead_of_raising_the_alarm() {
+    requires!(Etcd34);
     let Some(old) = require(tools::LastRelease) else { return };
     let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&old).members(1).start();
@@ -158,6 +159,38 @@ fn an_upgraded_member_compresses_its_old_values_instead_of_raising_the_alarm() {
         cluster[0].etcdctl().call(&["put", "after", "1"]).ok.then_some(())
     });
     assert_eq!(cluster[0].etcdctl().ok(&["alarm", "list"]), "");
+}
+
+#[test]
+fn migrate_prepares_a_killed_member_for_the_last_release() {
+    requires!(Etcd34);
+    let Some(old) = require(tools::LastRelease) else { return };
+    let mut own = support::start();
+    fill(&own.node, "committed", 20);
+    wait::until("format 2", cluster::LIMIT, || (format_of(&own.node) == 2).then_some(()));
+    fill(&own.node, "logged", 2);
+    let hash = |node: &Node| node.etcdctl().json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].take();
+    let before = hash(&own.node);
+    own.node.kill();
+    let data_dir = format!("--data-dir={}", own.node.config.data_dir().display());
+    for expected in ["rewrote the store", "up-to-date"] {
+        let printed = quoratectl::ok(&["migrate", &data_dir, "--target-version=3.6"]);
+        assert!(printed.contains(expected), "{printed}");
+    }
+    own.node.config.binary = old;
+    own.node.restart();
+    assert_eq!(hash(&own.node), before);
+}
+
+#[test]
+fn a_downgrade_needs_room_for_further_writes() {
+    let own = support::start_with(|config| config.flag(QUOTA));
+    // Without compression they take 94 % of the quota.
+    fill(&own.node, "large", 152);
+    wait::until("the refusal", cluster::LIMIT, || {
+        let (_, printed) = downgrade(&own.node, &["validate", "3.6"]);
+        printed.contains("a tenth of its quota").then_some(())
+    });
 }
 
 fn purging() -> cluster::Options {

@@ -93,7 +93,8 @@ pub struct HashKv {
 
 /// Prepare a data directory for another version, as etcdutl does
 ///
-/// Here all versions use the same files.
+/// A version below 3.7 stands for Quorate 0.4.0, which needs a store without compression. To go back to etcd itself, use
+/// to-etcd.
 #[derive(Debug, Args)]
 pub struct Migrate {
     #[command(flatten)]
@@ -287,7 +288,15 @@ impl Migrate {
         }
         // Finds a directory that is none, or of etcd.
         offline::examine(&self.dirs.location())?;
-        output.line("storage version up-to-date: members of all versions use the same files");
+        if version < (3, 7)
+            && let Some(bytes) = offline::downgrade(&self.dirs.location())?
+        {
+            output.line(format_args!(
+                "rewrote the store for Quorate 0.4.0. It takes {bytes} bytes now, which --quota-backend-bytes must exceed"
+            ));
+            return Ok(());
+        }
+        output.line("storage version up-to-date: the store needs no change");
         output.logged.push("storage version up-to-date");
         Ok(())
     }

@@ -15,6 +15,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use quorate_store::backend::Format;
 use quorate_store::{Applier, HashKv, Store};
 
 use crate::dir::{Paths, REPAIRING, entries, is_log_file};
@@ -176,6 +177,26 @@ pub fn hash(location: &Location, revision: i64) -> anyhow::Result<HashKv> {
 
 /// Gives the free space of the store back to the disk. Returns its size before and after.
 pub fn defragment(location: &Location) -> anyhow::Result<(u64, u64)> {
+    change_store(location, |store| {
+        let before = store.sizes().total_bytes;
+        store.defragment()?;
+        Ok((before, store.sizes().total_bytes))
+    })
+}
+
+/// Rewrites the store in format 1, which release 0.4 opens. Returns its new size, or `None` if it had that format.
+pub fn downgrade(location: &Location) -> anyhow::Result<Option<u64>> {
+    change_store(location, |store| {
+        if store.format() == Format::WholeValues {
+            return Ok(None);
+        }
+        store.set_format(Format::WholeValues);
+        store.defragment()?;
+        Ok(Some(store.sizes().total_bytes))
+    })
+}
+
+fn change_store<T>(location: &Location, change: impl FnOnce(&Store) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let paths = location.stopped()?;
     paths.record()?;
     // The lock is held until the new file has its owner, because a supervisor may start the member at any moment.
@@ -186,10 +207,8 @@ pub fn defragment(location: &Location) -> anyhow::Result<(u64, u64)> {
         let path = locked.store();
         let (store, applier) = Store::open(&path, quorate_store::Options::default(), Box::new(()))
             .with_context(|| format!("open {}", path.display()))?;
-        let before = store.sizes().total_bytes;
-        store.defragment()?;
-        let after = store.sizes().total_bytes;
+        let changed = change(&store)?;
         applier.close()?;
-        Ok((before, after))
+        Ok(changed)
     })
 }

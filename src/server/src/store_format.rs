@@ -101,9 +101,9 @@ pub async fn check_downgrade(member: &Member) -> Result<(), Status> {
         );
         Err(Status::new(Code::FailedPrecondition, text))
     };
-    if let Some(quota) = member.limits.quota_bytes.filter(|quota| needed >= *quota) {
+    if let Some(quota) = member.limits.quota_bytes.filter(|quota| needed >= quota - quota / 10) {
         return refuse(format!(
-            "its quota is {quota}: compact the history, or raise --quota-backend-bytes on all members"
+            "a tenth of its quota of {quota} must stay free: compact the history, or raise --quota-backend-bytes on all members"
         ));
     }
     let data_dir = member.data_dir.clone();

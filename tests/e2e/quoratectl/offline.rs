@@ -63,7 +63,7 @@ fn an_intact_directory_is_only_read() {
     }
     assert!(ok(&["repair", &flag]).contains("all data can be read"));
     assert!(ok(&["hashkv", data_dir.to_str().unwrap()]).starts_with(&hash));
-    assert!(ok(&["migrate", &flag, "--target-version=3.6"]).contains("up-to-date"));
+    assert!(ok(&["migrate", &flag, "--target-version=3.7"]).contains("up-to-date"));
     assert!(files() == read, "a check has changed the files");
     ok(&["defrag", &flag]);
     node.restart();
