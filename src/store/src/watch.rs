@@ -80,8 +80,10 @@ pub struct Options {
     /// How many requests of one stream may be pending, or have a response that the client has not read yet. At this
     /// limit, [`WatchStream::poll_ready`] stops the stream from reading more requests.
     pub requests_max: usize,
-    /// A queued response of this size takes no more events. Also the size of one read of history.
+    /// A queued response of this size takes no more events. Also the size of one read of history for one key range.
     pub response_bytes: usize,
+    /// The size of one read of history for many key ranges. With less, each of their watchers gets its events one by one.
+    pub sweep_bytes: usize,
     /// A response of this encoded size is split if its watcher allows it. The default is etcd's request limit + 512
     /// KiB.
     pub fragment_bytes: usize,
@@ -102,6 +104,7 @@ impl Default for Options {
             outbox_responses_max: 4096,
             requests_max: 128,
             response_bytes: 256 << 10,
+            sweep_bytes: 4 << 20,
             fragment_bytes: (1536 << 10) + (512 << 10),
             inbox_bytes_max: 64 << 20,
             recent_batches: 256,

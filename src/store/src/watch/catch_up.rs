@@ -4,10 +4,13 @@
 
 use super::REVISIONS_PER_RESPONSE;
 use super::history::{History, HistoryError};
-use super::payload::{Change, Chunk, load_prevs};
+use super::payload::{Change, load_prevs, peek_prevs};
 use super::slots::Ticket;
 use quorate_types::{KeyRange, Revision};
 use std::sync::Arc;
+
+/// The most revisions in one slice of a sweep.
+pub(super) const SWEEP_REVISIONS: usize = 20_000;
 
 /// One read that serves all `members`, none of which needs a revision before `from`.
 #[derive(Debug)]
@@ -38,8 +41,8 @@ pub(super) struct Reply {
 
 #[derive(Debug)]
 pub(super) struct Slice {
-    pub(super) chunk: Option<Arc<Chunk>>,
-    /// `chunk` has all events up to and including this revision.
+    pub(super) changes: Vec<Arc<Change>>,
+    /// `changes` has all events up to and including this revision.
     pub(super) through: Revision,
     /// The store's revision when the slice was read, for the header.
     pub(super) header: Revision,
@@ -60,9 +63,7 @@ impl Job {
         let header = history.revision();
         let replay = match &self.scope {
             Scope::Range(range) => history.read(range, self.from, REVISIONS_PER_RESPONSE, self.bytes_max)?,
-            Scope::Sweep(ranges) => {
-                history.read_ranges(ranges.clone(), self.from, REVISIONS_PER_RESPONSE, self.bytes_max)?
-            }
+            Scope::Sweep(ranges) => history.read_ranges(ranges.clone(), self.from, SWEEP_REVISIONS, self.bytes_max)?,
         };
         let mut changes = Vec::new();
         for batch in replay.batches {
@@ -70,15 +71,31 @@ impl Job {
             let revision = batch.revision;
             changes.extend(batch.events.into_iter().map(|event| Change::new(event, revision)));
         }
+        let mut through = replay.through;
         if self.with_prev {
+            peek_prevs(&changes, history);
+            if let Some(end) = end_by_prevs(&changes, self.bytes_max) {
+                through = Revision(changes[end].revision().0 - 1);
+                changes.truncate(end);
+            }
             load_prevs(&changes, history)?;
         }
-        let chunk = Chunk::new(changes).map(Arc::new);
-        let last = chunk.as_ref().map(|chunk| chunk.last()).unwrap_or_default();
+        let last = changes.last().map(|change| change.revision()).unwrap_or_default();
         Ok(Slice {
-            chunk,
-            through: replay.through,
+            changes,
+            through,
             header: header.max(last),
         })
     }
+}
+
+/// The start of the first transaction behind `bytes_max` of previous values. History does not count them, and a short
+/// deletion may have a long one.
+fn end_by_prevs(changes: &[Arc<Change>], bytes_max: usize) -> Option<usize> {
+    let mut bytes = 0;
+    let last = changes.windows(2).position(|pair| {
+        bytes += pair[0].prev_value_len().unwrap_or(0);
+        bytes >= bytes_max && pair[0].revision() < pair[1].revision()
+    });
+    last.map(|last| last + 1)
 }

@@ -1,5 +1,6 @@
 //! Events on their way to watchers: encoded once and shared by all of them.
 
+use super::REVISIONS_PER_RESPONSE;
 use super::history::{History, HistoryError, Peeked};
 use crate::event::{Event, EventKind};
 use bytes::Bytes;
@@ -61,6 +62,14 @@ impl Change {
     /// Whether the previous pair has yet to be looked up.
     pub(super) fn lacks_prev(&self) -> bool {
         self.event.prev.is_some() && self.prev.get().is_none()
+    }
+
+    /// Known once the previous pair was read or peeked.
+    pub(super) fn prev_value_len(&self) -> Option<usize> {
+        match self.prev.get() {
+            Some(prev) => prev.as_ref().map(|prev| prev.value.len()),
+            None => self.stored_prev_len.get().map(|len| *len as usize),
+        }
     }
 
     fn set_prev(&self, pair: Option<mvccpb::KeyValue>) {
@@ -203,16 +212,32 @@ impl Chunk {
             last = change.revision();
             chunk.len += change.len();
             chunk.lacked_prevs |= change.lacks_prev();
-            let prev_value_len = match change.prev.get() {
-                Some(prev) => prev.as_ref().map(|prev| prev.value.len()),
-                None => change.stored_prev_len.get().map(|len| *len as usize),
-            };
-            if let Some(value_len) = prev_value_len {
+            if let Some(value_len) = change.prev_value_len() {
                 chunk.prev_len += change.key().len() + value_len;
                 chunk.prevs += 1;
             }
         }
         Some(chunk)
+    }
+
+    /// Cuts changes between transactions, into chunks that each fit a response of about `bytes_max`.
+    pub(super) fn split(changes: &[Arc<Change>], bytes_max: usize) -> Vec<Arc<Self>> {
+        let mut chunks = Vec::new();
+        let mut next = Vec::new();
+        let mut bytes = 0;
+        let mut revisions = 0;
+        for transaction in changes.chunk_by(|a, b| a.revision() == b.revision()) {
+            if bytes >= bytes_max || revisions == REVISIONS_PER_RESPONSE {
+                chunks.extend(Self::new(std::mem::take(&mut next)).map(Arc::new));
+                bytes = 0;
+                revisions = 0;
+            }
+            next.extend_from_slice(transaction);
+            bytes += transaction.iter().map(|change| change.len()).sum::<usize>();
+            revisions += 1;
+        }
+        chunks.extend(Self::new(next).map(Arc::new));
+        chunks
     }
 
     pub(super) fn lacks_prevs(&self) -> bool {

@@ -6,7 +6,7 @@
 //! oldest, takes the others along as it reaches them, and begins again when it has passed the last. So new watchers of old
 //! revisions can't hold it back. Between its slices, the history reader serves the other groups one at a time.
 
-use super::super::catch_up::{Job, Reply, Scope, Slice};
+use super::super::catch_up::{Job, Reply, SWEEP_REVISIONS, Scope, Slice};
 use super::super::history::HistoryError;
 use super::super::inbox::StreamId;
 use super::super::index::GroupId;
@@ -28,8 +28,6 @@ const RECENT_PER_TURN: usize = 32;
 /// If more ranges than this wait for history, a sweep serves them together. Single keys don't count, because their
 /// history is found without reading that of other keys.
 const RANGES_READ_ALONE: usize = 8;
-/// A slice of a sweep takes along the watchers that are this far ahead, because one read can cover as many revisions.
-const SWEEP_REVISIONS: i64 = 20_000;
 
 /// The watchers at one revision that can share a slice. Ranges sort before single keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +104,8 @@ impl Unsynced {
             .min_by_key(|next| (*next < position, *next))?;
         let mut taken = Vec::new();
         self.for_history.retain(|next| {
-            let is_near = (0..SWEEP_REVISIONS).contains(&(next.0 - from.0));
+            // The slice takes along the watchers that it can reach.
+            let is_near = (0..SWEEP_REVISIONS as i64).contains(&(next.0 - from.0));
             if is_near {
                 taken.extend(self.lines.remove_entry(next));
             }
@@ -251,13 +250,17 @@ impl Dispatcher {
         if members.is_empty() {
             return;
         }
+        let bytes_max = match scope {
+            Scope::Range(_) => self.shared.options.response_bytes,
+            Scope::Sweep(_) => self.shared.options.sweep_bytes,
+        };
         self.jobs_in_flight += 1;
         self.shared.jobs.push(Job {
             members,
             scope,
             from,
             with_prev,
-            bytes_max: self.shared.options.response_bytes,
+            bytes_max,
         });
     }
 
@@ -276,7 +279,7 @@ impl Dispatcher {
         }
         let chunk = Chunk::new(changes).map(Arc::new);
         for ticket in members {
-            self.advance(ticket, chunk.as_ref(), through, self.dispatched);
+            self.advance(ticket, chunk.as_slice(), through, self.dispatched);
         }
     }
 
@@ -303,9 +306,14 @@ impl Dispatcher {
             // History has not reached what was published.
             Ok(slice) if slice.through < from => self.retry_later(members),
             Ok(slice) if is_sweep => self.deliver_by_group(members, slice),
-            Ok(Slice { chunk, through, header }) => {
+            Ok(Slice {
+                changes,
+                through,
+                header,
+            }) => {
+                let chunk = Chunk::new(changes).map(Arc::new);
                 for ticket in members {
-                    self.advance(ticket, chunk.as_ref(), through, header);
+                    self.advance(ticket, chunk.as_slice(), through, header);
                 }
             }
             Err(HistoryError::Compacted { at }) => {
@@ -314,7 +322,7 @@ impl Dispatcher {
                     let through = Revision(compacted);
                     return members
                         .into_iter()
-                        .for_each(|ticket| self.advance(ticket, None, through, through));
+                        .for_each(|ticket| self.advance(ticket, &[], through, through));
                 }
                 for ticket in members {
                     match self.watchers.redeem(ticket).map(|watcher| watcher.next) {
@@ -334,36 +342,43 @@ impl Dispatcher {
 
     /// Delivers a slice of the sweep: each member gets those of its group.
     fn deliver_by_group(&mut self, members: Vec<Ticket>, slice: Slice) {
-        let Slice { chunk, through, header } = slice;
+        let Slice {
+            changes,
+            through,
+            header,
+        } = slice;
         let mut touched = Vec::new();
-        for change in chunk.iter().flat_map(|chunk| &chunk.changes) {
+        for change in &changes {
             self.index.gather(change.key(), &mut touched, || Arc::clone(change));
         }
-        let mut chunks: HashMap<GroupId, Arc<Chunk>> = HashMap::new();
+        let mut chunks: HashMap<GroupId, Vec<Arc<Chunk>>> = HashMap::new();
         for id in touched {
             let matched = self.index.group_mut(id).map(|group| std::mem::take(&mut group.matched));
-            if let Some(chunk) = matched.and_then(Chunk::new) {
-                chunks.insert(id, Arc::new(chunk));
+            if let Some(matched) = matched {
+                chunks.insert(id, Chunk::split(&matched, self.shared.options.response_bytes));
             }
         }
         for ticket in members {
             let Some(group) = self.watchers.redeem(ticket).map(|watcher| watcher.membership.group) else {
                 continue;
             };
-            self.advance(ticket, chunks.get(&group), through, header);
+            self.advance(ticket, chunks.get(&group).map_or(&[], Vec::as_slice), through, header);
         }
     }
 
     /// Delivers a slice, which is complete up to `through`, to a watcher that needs nothing before it.
-    fn advance(&mut self, ticket: Ticket, chunk: Option<&Arc<Chunk>>, through: Revision, header: Revision) {
+    fn advance(&mut self, ticket: Ticket, chunks: &[Arc<Chunk>], through: Revision, header: Revision) {
         let at = ticket.at;
         if self.watchers.redeem(ticket).is_none() {
             return; // cancelled meanwhile
         }
-        if let Some(chunk) = chunk
-            && self.deliver(at, chunk, Some(header)).is_err()
-        {
-            return self.park(at);
+        for chunk in chunks {
+            if self.deliver(at, chunk, Some(header)).is_err() {
+                return self.park(at);
+            }
+            if let Some(watcher) = self.watchers.redeem(ticket) {
+                watcher.next = watcher.next.max(chunk.last().next());
+            }
         }
         let dispatched = self.dispatched;
         let Some(watcher) = self.watchers.redeem(ticket) else {

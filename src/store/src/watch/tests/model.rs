@@ -169,6 +169,7 @@ impl Model {
             outboxes_bytes_max: 5000,
             outbox_responses_max: 6,
             response_bytes: 500,
+            sweep_bytes: 2000,
             fragment_bytes: 300,
             inbox_bytes_max: 5000,
             recent_batches: 3,

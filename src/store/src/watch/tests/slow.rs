@@ -1,7 +1,7 @@
 //! Clients that read slowly or not at all, a dispatcher that is behind, and a store that fails.
 
 use super::super::{HistoryError, Observer, Options, STREAM_SHARE_BYTES, WatchStream};
-use super::world::{Op, World, put, revision, revisions, watch};
+use super::world::{Op, World, delete, put, revision, revisions, watch};
 use parking_lot::Mutex;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use std::sync::Arc;
@@ -390,6 +390,65 @@ fn watchers_of_many_ranges_at_many_revisions_share_their_reads() {
     let got = world.drain(&mut stream);
     (0..100).for_each(|n| assert_has_resumed(&got, n));
     assert_eq!(world.past.reads().0, 6);
+}
+
+#[test]
+fn a_sweep_reads_much_at_once_and_keeps_responses_small() {
+    // The second outbox takes only a part of the slice, and its watcher goes on behind that part.
+    for outbox_bytes_max in [4 << 20, 200 << 10] {
+        let mut world = World::with(Options {
+            response_bytes: 50_000,
+            outbox_bytes_max,
+            ..Options::default()
+        });
+        let value = "v".repeat(1000);
+        for revision in 2..3002 {
+            let value = if revision < 300 { &value } else { "" };
+            world.past.apply(&[put("0/key", value)]);
+        }
+        world.hub.resync_all();
+        let mut stream = world.hub.stream();
+        for n in 0..10 {
+            stream.create(watch(&format!("{n}/"), &format!("{n}0"), 2));
+        }
+        let got = world.drain(&mut stream);
+        assert_eq!(revisions(&got).concat(), Vec::from_iter(2..3002));
+        for response in &got {
+            let values = response.events.iter().map(|event| &event.kv.as_ref().unwrap().value);
+            assert!(values.map(|value| value.len()).sum::<usize>() <= 51_000);
+            assert!(response.events.len() <= 1000);
+        }
+        assert_eq!(world.past.reads().0 == 1, outbox_bytes_max == 4 << 20);
+    }
+}
+
+#[test]
+fn previous_values_count_towards_a_read_of_history() {
+    let mut world = World::with(Options {
+        response_bytes: 10_000,
+        ..Options::default()
+    });
+    let keys = Vec::from_iter((0..100).map(|n| format!("a{n}")));
+    for key in &keys {
+        world.past.apply(&[put(key, &"v".repeat(1000))]);
+    }
+    for key in &keys {
+        world.past.apply(&[delete(key)]);
+    }
+    world.hub.resync_all();
+    let mut stream = world.hub.stream();
+    stream.create(WatchCreateRequest {
+        prev_kv: true,
+        ..watch("a", "b", 102)
+    });
+    let got = world.drain(&mut stream);
+    assert_eq!(revisions(&got).concat(), Vec::from_iter(102..202));
+    assert_eq!(got.iter().map(|response| response.events.len()).max(), Some(10));
+    assert!(
+        got.iter()
+            .flat_map(|response| &response.events)
+            .all(|event| event.prev_kv.is_some())
+    );
 }
 
 #[test]
