@@ -97,6 +97,8 @@ pub struct Plan {
     pub values: usize,
     /// Page cache of the store's file.
     pub pages: usize,
+    /// Cache of the newest watch events, for watchers that are only a little behind.
+    pub recent_events: usize,
     /// The part of the store's file that a cold member reads into the kernel's page cache. The kernel evicts it when
     /// the process needs the memory, so it is no share.
     pub warm: usize,
@@ -141,17 +143,18 @@ impl Plan {
         let state = (limit.bytes.saturating_sub(20 * MIB) / 2).max(4 * MIB);
         let state = usize::try_from(state).unwrap_or(usize::MAX / 2);
         // A limit is meant for this process, but other programs need the machine's memory too.
-        let values_mib_max = match limit.source {
-            Source::Setting | Source::ControlGroup => 1024,
-            Source::Machine | Source::Unknown => 16,
+        let cache = |part, least_mib, most_shared_mib, most_mib| match limit.source {
+            Source::Setting | Source::ControlGroup => share(part, least_mib, most_mib),
+            Source::Machine | Source::Unknown => share(part, least_mib, most_shared_mib),
         };
         Self {
             limit,
             state,
             v2_keys: state / 3 * 2,
             v2_history: share(16, 2, u64::MAX / MIB),
-            values: share(32, 4, values_mib_max),
-            pages: 4 * MIB as usize,
+            values: cache(32, 4, 16, 1024),
+            pages: cache(256, 4, 4, 128),
+            recent_events: cache(512, 1, 1, 64),
             warm: usize::try_from(limit.bytes / 2).unwrap_or(usize::MAX),
             // redb buffers writes in half of the page cache. Changes beyond that are written early and read again
             // within the same commit.

@@ -30,10 +30,13 @@ fn a_machine_of_unknown_size_counts_as_large() {
 }
 
 #[test]
-fn the_cache_of_values_grows_with_a_limit_but_not_with_a_shared_machine() {
-    let values = |source| Plan::new(Limit { bytes: 8 << 30, source }).values;
-    assert_eq!(values(Source::ControlGroup), 256 << 20);
-    assert_eq!(values(Source::Machine), 16 << 20);
+fn caches_grow_with_a_limit_but_not_with_a_shared_machine() {
+    let caches_mib = |source| {
+        let plan = Plan::new(Limit { bytes: 8 << 30, source });
+        [plan.values, plan.pages, plan.recent_events].map(|bytes| bytes >> 20)
+    };
+    assert_eq!(caches_mib(Source::ControlGroup), [256, 32, 16]);
+    assert_eq!(caches_mib(Source::Machine), [16, 4, 1]);
 }
 
 #[test]
@@ -50,6 +53,7 @@ fn the_shares_leave_room_for_the_rest() {
             v2_history,
             values,
             pages,
+            recent_events: _,
             warm: _,
             commit,
             pending,

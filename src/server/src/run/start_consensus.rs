@@ -138,7 +138,7 @@ impl Starting {
         }
         let hub = watch_hub::start(
             Arc::new(store),
-            watch_hub::options(message_bytes_max(config), self.plan.events),
+            watch_hub::options(message_bytes_max(config), &self.plan),
             &hub,
         )?;
         let member = Member::new(

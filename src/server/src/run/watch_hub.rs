@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use quorate_runtime::memory_plan::Plan;
 use quorate_store::watch::{History, HistoryError, Hub, Observer, Options};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -31,13 +32,16 @@ pub(super) fn start(history: Arc<dyn History>, options: Options, slot: &OnceLock
 }
 
 /// `events_bytes` limits the events queued for all clients together, and also those queued for the hub itself.
-pub(super) fn options(message_bytes_max: usize, events_bytes: usize) -> Options {
+pub(super) fn options(message_bytes_max: usize, plan: &Plan) -> Options {
     let options = Options::default();
     Options {
         fragment_bytes: message_bytes_max,
-        outbox_bytes_max: options.outbox_bytes_max.min(events_bytes / 4),
-        outboxes_bytes_max: events_bytes,
-        inbox_bytes_max: events_bytes,
+        outbox_bytes_max: options.outbox_bytes_max.min(plan.events / 4),
+        outboxes_bytes_max: plan.events,
+        inbox_bytes_max: plan.events,
+        sweep_bytes: options.sweep_bytes.min(plan.events / 16),
+        recent_batches: plan.recent_events / (options.recent_bytes / options.recent_batches),
+        recent_bytes: plan.recent_events,
         observer: Arc::new(ErrorLog::default()),
         ..options
     }
@@ -108,6 +112,7 @@ impl Observer for ErrorLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_runtime::memory_plan::Limit;
     use quorate_store::watch::Replay;
     use quorate_types::proto::etcdserverpb::WatchCreateRequest;
     use quorate_types::proto::mvccpb::KeyValue;
@@ -161,7 +166,12 @@ mod tests {
     #[tokio::test]
     async fn the_hub_catches_up_with_events_from_its_start() {
         let slot = OnceLock::new();
-        let hub = start(Arc::new(AdvancingHistory::default()), options(1 << 20, 64 << 20), &slot).unwrap();
+        let hub = start(
+            Arc::new(AdvancingHistory::default()),
+            options(1 << 20, &Plan::new(Limit::find(None))),
+            &slot,
+        )
+        .unwrap();
         let mut stream = hub.stream();
         stream.create(WatchCreateRequest {
             key: "k".into(),
