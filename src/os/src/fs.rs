@@ -47,6 +47,12 @@ pub fn evict_from_cache(file: &File) -> io::Result<()> {
     sys::evict_from_cache(file)
 }
 
+/// The space that is left for unprivileged users. `None` if the file system does not report it.
+pub fn free_bytes(path: &Path) -> Option<u64> {
+    let volume = rustix::fs::statvfs(path).ok()?;
+    (volume.f_blocks > 0).then(|| volume.f_bavail.saturating_mul(volume.f_frsize))
+}
+
 /// Whether `path` is known to be on a tmpfs.
 pub fn is_tmpfs(path: &Path) -> bool {
     sys::is_tmpfs(path)

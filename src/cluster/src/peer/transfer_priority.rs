@@ -41,8 +41,9 @@ const WRITE_BYTES_PER_SEC_MIN: u64 = 1 << 20;
 /// saturated machine, and the receiver must fetch and apply the backlog before it counts.
 const TRANSFER_BYTES_PER_WRITTEN_BYTE: u64 = 32;
 
-/// A slow link limits writers to no less than this, because it does not get faster when they wait.
-const WRITE_BYTES_PER_SEC_ON_SLOW_LINK: u64 = 2 << 20;
+/// Writers keep this rate for each core. Below it they leave the transfer enough CPU time, and a slow link or disk does not
+/// get faster when they wait. A Kubernetes cluster of 5,000 nodes writes about 7 MiB a second.
+const WRITE_BYTES_PER_SEC_AND_CORE: u64 = 4 << 20;
 
 /// The transfer's rate is measured over this many polls, which make a second.
 const POLLS_PER_SEC: usize = 10;
@@ -108,13 +109,14 @@ pub(super) async fn watch_backlog(
     }
     urgency.raise();
     info!("the log grows during a snapshot transfer; the transfer now runs at normal priority");
+    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let mut has_warned = false;
     loop {
         let directories = directories.clone();
         let free_bytes = spawn_blocking(move || free_bytes(&directories)).await.ok().flatten();
         transfer_rate.record(sent_bytes.load(Ordering::Relaxed));
         let transfer_bytes_per_sec = transfer_rate.per_sec();
-        let for_transfer = limit_for_transfer(transfer_bytes_per_sec);
+        let for_transfer = limit_for_transfer(transfer_bytes_per_sec, cores);
         if let Some(limit) = for_transfer {
             backlog.slow_growth(limit);
         }
@@ -143,9 +145,9 @@ fn limit_for_disk(free_bytes: u64) -> u64 {
 }
 
 /// `None` if the receiver has stalled, because it gains nothing from slower writers.
-fn limit_for_transfer(transfer_bytes_per_sec: u64) -> Option<u64> {
+fn limit_for_transfer(transfer_bytes_per_sec: u64, cores: u64) -> Option<u64> {
     let share = transfer_bytes_per_sec / TRANSFER_BYTES_PER_WRITTEN_BYTE;
-    (transfer_bytes_per_sec > 0).then_some(share.max(WRITE_BYTES_PER_SEC_ON_SLOW_LINK))
+    (transfer_bytes_per_sec > 0).then_some(share.max(cores * WRITE_BYTES_PER_SEC_AND_CORE))
 }
 
 /// The growth of a counter that is recorded once per poll.
@@ -174,10 +176,9 @@ impl Rate {
 
 /// The least free space of the directories. `None`: no file system reports it.
 fn free_bytes(directories: &[PathBuf]) -> Option<u64> {
-    let volumes = directories.iter().filter_map(|path| rustix::fs::statvfs(path).ok());
-    volumes
-        .filter(|volume| volume.f_blocks > 0)
-        .map(|volume| volume.f_bavail.saturating_mul(volume.f_frsize))
+    directories
+        .iter()
+        .filter_map(|path| quorate_os::fs::free_bytes(path))
         .min()
 }
 
@@ -190,9 +191,10 @@ mod tests {
 
     #[test]
     fn writers_get_a_share_of_a_transfer_that_advances() {
-        assert_eq!(limit_for_transfer(128 * MIB), Some(4 * MIB));
-        assert_eq!(limit_for_transfer(MIB), Some(2 * MIB), "on a slow link");
-        assert_eq!(limit_for_transfer(0), None, "to a stalled receiver");
+        assert_eq!(limit_for_transfer(256 * MIB, 1), Some(8 * MIB));
+        assert_eq!(limit_for_transfer(MIB, 1), Some(4 * MIB), "on a slow link");
+        assert_eq!(limit_for_transfer(128 * MIB, 16), Some(64 * MIB), "on a large machine");
+        assert_eq!(limit_for_transfer(0, 1), None, "to a stalled receiver");
     }
 
     #[test]
