@@ -21,6 +21,7 @@ pub const WHOLE_BYTES: usize = quorate_store::VIEW_BYTES_MAX + 1024;
 const PIECE_SIZE: PieceSize = PieceSize {
     pairs_max: usize::MAX,
     bytes_max: 64 << 10,
+    ahead_bytes_max: 256 << 10,
 };
 
 /// A message under construction: finished bytes, and ranges whose pairs are read later.

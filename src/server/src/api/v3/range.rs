@@ -288,9 +288,11 @@ pub async fn stream(
     }
     let header = member.header(result.revision);
     let request_bytes = member.limits.request_bytes;
+    let bytes_max = STREAM_BYTES_MAX.min(request_bytes.saturating_mul(2));
     let mut size = PieceSize {
         pairs_max: STREAM_KEYS_FIRST,
-        bytes_max: STREAM_BYTES_MAX.min(request_bytes.saturating_mul(2)),
+        bytes_max,
+        ahead_bytes_max: bytes_max,
     };
     let mut pieces = RangePieces::new(result);
     let mut pace = outgoing.pace();

@@ -18,6 +18,8 @@ const PIECES_AHEAD_MAX: usize = 7;
 pub struct PieceSize {
     pub pairs_max: usize,
     pub bytes_max: usize,
+    /// In place of `bytes_max`, for a piece that is read ahead. Its memory stays reserved until it is sent.
+    pub ahead_bytes_max: usize,
 }
 
 pub struct RangePieces {
@@ -31,7 +33,19 @@ pub struct RangePieces {
 struct Ahead {
     encoding: Encoding,
     len: usize,
+    memory: OwnedSemaphorePermit,
+}
+
+/// Bytes that keep their memory reserved.
+struct Held {
+    bytes: Bytes,
     _memory: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 enum Encoding {
@@ -63,20 +77,24 @@ impl RangePieces {
 
     /// The next `kvs` fields. `size` holds for the pieces that are not chosen yet.
     pub async fn next(&mut self, readers: &Readers, size: PieceSize) -> Result<Option<Bytes>, Status> {
-        let encoding = match self.ahead.pop_front() {
-            Some(ahead) => ahead.encoding,
+        let (encoding, memory) = match self.ahead.pop_front() {
+            Some(ahead) => (ahead.encoding, Some(ahead.memory)),
             None => match self.take_unread(size) {
-                Some(piece) => self.start(readers, piece)?,
+                Some(piece) => (self.start(readers, piece)?, None),
                 None => return Ok(None),
             },
         };
-        match encoding {
-            Encoding::Done(bytes) => Ok(Some(bytes)),
+        let bytes = match encoding {
+            Encoding::Done(bytes) => bytes,
             Encoding::Reading(read) => {
                 self.read_ahead(readers, size)?;
-                read.await.map(Some)
+                read.await?
             }
-        }
+        };
+        Ok(Some(match memory {
+            Some(_memory) => Bytes::from_owner(Held { bytes, _memory }),
+            None => bytes,
+        }))
     }
 
     fn take_unread(&mut self, size: PieceSize) -> Option<Piece> {
@@ -93,6 +111,11 @@ impl RangePieces {
     }
 
     fn read_ahead(&mut self, readers: &Readers, size: PieceSize) -> Result<(), Status> {
+        let bytes_max = size
+            .ahead_bytes_max
+            .min(readers.free_ahead() / PIECES_AHEAD_MAX)
+            .max(size.bytes_max);
+        let size = PieceSize { bytes_max, ..size };
         while self.ahead.len() < PIECES_AHEAD_MAX
             // A piece takes memory as soon as it is chosen.
             && readers.free_ahead() >= size.bytes_max
@@ -104,11 +127,7 @@ impl RangePieces {
                 break;
             };
             let encoding = self.start(readers, piece)?;
-            self.ahead.push_back(Ahead {
-                encoding,
-                len,
-                _memory: memory,
-            });
+            self.ahead.push_back(Ahead { encoding, len, memory });
         }
         Ok(())
     }
