@@ -8,6 +8,7 @@
 pub mod memory;
 
 use crate::member::Member;
+use crate::store_format;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::{Error, Status};
 use std::sync::Arc;
@@ -60,6 +61,8 @@ impl Member {
         let deadline = Instant::now() + self.limits.request_timeout;
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
         loop {
+            // An upgraded member may not have noticed yet that it can compress.
+            store_format::raise_if_due(self);
             // Read before the size, because the removal may end between the two.
             let is_freeing_space = self.store.is_freeing_space() || self.is_about_to_compress(quota);
             if self.fits(cost, quota) {
@@ -127,7 +130,7 @@ pub async fn auto_disarm(member: Arc<Member>) {
 }
 
 /// A tenth of the quota must be free, so that the next writes don't raise the alarm again.
-fn has_room(in_use: u64, quota: Option<u64>) -> bool {
+pub fn has_room(in_use: u64, quota: Option<u64>) -> bool {
     quota.is_none_or(|quota| in_use < quota - quota / 10)
 }
 

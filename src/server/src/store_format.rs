@@ -6,6 +6,7 @@
 
 use crate::defragment;
 use crate::member::Member;
+use crate::quota::has_room;
 use quorate_store::backend::Format;
 use quorate_store::command::PIECES_KNOWN;
 use quorate_types::{Code, Status, version};
@@ -35,7 +36,7 @@ impl Member {
 }
 
 /// Tells the store if it should compress from now on.
-fn raise_if_due(member: &Member) {
+pub fn raise_if_due(member: &Member) {
     let is_due = !needs_format_1(member)
         && member.node.can_reach_level(PIECES_KNOWN)
         && member.store.quota_used_bytes() >= RAISED_BYTES_MIN;
@@ -85,7 +86,9 @@ async fn lower(member: &Arc<Member>) -> Result<(), Status> {
         return Ok(());
     }
     info!("rewriting the store in format 1, because of a downgrade or a member of an older release");
-    defragment::while_serving(member).await
+    let rewritten = defragment::while_serving(member).await;
+    // Otherwise any later defragmentation would lower the format, without the check.
+    rewritten.inspect_err(|_| member.store.set_format(Format::Pieces))
 }
 
 /// Refuses a downgrade that would fill this member's quota or its disk.
@@ -101,16 +104,18 @@ pub async fn check_downgrade(member: &Member) -> Result<(), Status> {
         );
         Err(Status::new(Code::FailedPrecondition, text))
     };
-    if let Some(quota) = member.limits.quota_bytes.filter(|quota| needed >= quota - quota / 10) {
+    if let Some(quota) = member
+        .limits
+        .quota_bytes
+        .filter(|quota| !has_room(needed, Some(*quota)))
+    {
         return refuse(format!(
             "a tenth of its quota of {quota} must stay free: compact the history, or raise --quota-backend-bytes on all members"
         ));
     }
     let data_dir = member.data_dir.clone();
-    let volume = spawn_blocking(move || rustix::fs::statvfs(data_dir)).await;
-    let volume = volume.ok().and_then(Result::ok).filter(|volume| volume.f_blocks > 0);
-    match volume.map(|volume| volume.f_bavail.saturating_mul(volume.f_frsize)) {
-        Some(free) if free < needed => refuse(format!(
+    match spawn_blocking(move || quorate_os::fs::free_bytes(&data_dir)).await {
+        Ok(Some(free)) if free < needed => refuse(format!(
             "its disk has {free} free: compact the history, or enlarge the disk"
         )),
         _ => Ok(()),
