@@ -120,6 +120,9 @@ pub struct Plan {
     pub responses: usize,
     /// Watch events queued for all clients together. The watch hub's own input queue has the same limit.
     pub events: usize,
+    /// The watch events of one transaction, with their previous values. They can't be sent in parts, so this is the
+    /// point of refusal and no share.
+    pub transaction_events: usize,
     /// Pieces of lists that are read before their clients want them.
     pub read_ahead: usize,
     /// Number of threads that read uncached values, not bytes. A disk reaches its rate only with many reads in flight.
@@ -166,6 +169,7 @@ impl Plan {
             requests: share(16, 4, 256),
             responses: share(8, 8, 256),
             events: share(16, 4, 64),
+            transaction_events: usize::try_from(limit.bytes / 2).unwrap_or(usize::MAX),
             read_ahead: usize::try_from((limit.bytes / 256).clamp(MIB / 4, 16 * MIB)).unwrap_or(usize::MAX),
             // Each thread keeps about 1 MiB in its own heap.
             readers: (limit.bytes / (32 * MIB)).clamp(4, 16) as usize,

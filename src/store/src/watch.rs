@@ -58,6 +58,9 @@ pub trait Observer: Send + Sync + 'static {
     /// History could not be read; this is not called for a compacted revision. The affected watchers miss nothing,
     /// because the hub retries, but they get no events until a read succeeds.
     fn history_failed(&self, error: &HistoryError);
+
+    /// A watcher was ended because of [`Options::transaction_bytes_max`].
+    fn transaction_too_large(&self, _revision: i64, _bytes: usize) {}
 }
 
 impl Observer for () {
@@ -84,6 +87,10 @@ pub struct Options {
     pub response_bytes: usize,
     /// The size of one read of history for many key ranges. With less, each of their watchers gets its events one by one.
     pub sweep_bytes: usize,
+    /// Memory that the events of one transaction may take with their previous pairs. They share a response, and a short
+    /// deletion may have any amount of them. A watcher that needs more ends as if that revision were compacted, because
+    /// clients then list the keys again. After another error they would resume before it.
+    pub transaction_bytes_max: usize,
     /// A response of this encoded size is split if its watcher allows it. The default is etcd's request limit + 512
     /// KiB.
     pub fragment_bytes: usize,
@@ -105,6 +112,7 @@ impl Default for Options {
             requests_max: 128,
             response_bytes: 256 << 10,
             sweep_bytes: 4 << 20,
+            transaction_bytes_max: usize::MAX,
             fragment_bytes: (1536 << 10) + (512 << 10),
             inbox_bytes_max: 64 << 20,
             recent_batches: 256,

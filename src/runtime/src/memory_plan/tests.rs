@@ -63,6 +63,7 @@ fn the_shares_leave_room_for_the_rest() {
             requests,
             responses,
             events,
+            transaction_events: _,
             read_ahead,
             readers,
             connections,

@@ -4,7 +4,7 @@
 
 use super::REVISIONS_PER_RESPONSE;
 use super::history::{History, HistoryError};
-use super::payload::{Change, load_prevs, peek_prevs};
+use super::payload::{Change, Chunk, load_prevs, peek_prevs};
 use super::slots::Ticket;
 use quorate_types::{KeyRange, Revision};
 use std::sync::Arc;
@@ -20,6 +20,8 @@ pub(super) struct Job {
     pub(super) from: Revision,
     pub(super) with_prev: bool,
     pub(super) bytes_max: usize,
+    /// See [`super::Options::transaction_bytes_max`].
+    pub(super) transaction_bytes_max: usize,
 }
 
 /// The events that the members of a job want.
@@ -78,7 +80,10 @@ impl Job {
                 through = Revision(changes[end].revision().0 - 1);
                 changes.truncate(end);
             }
-            load_prevs(&changes, history)?;
+            // Otherwise the dispatcher decides for each watcher, and has only the pairs of those read that stay.
+            if Chunk::new(changes.clone()).is_some_and(|all| all.bytes(true) <= self.transaction_bytes_max) {
+                load_prevs(&changes, history)?;
+            }
         }
         let last = changes.last().map(|change| change.revision()).unwrap_or_default();
         Ok(Slice {

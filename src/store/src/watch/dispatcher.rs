@@ -64,6 +64,9 @@ pub(super) struct Dispatcher {
     retries: Vec<Ticket>,
     /// Streams whose read of previous pairs failed.
     prev_retries: Vec<StreamId>,
+    /// Parked watchers, each with the events of a transaction that it can't get. They end after this turn's deliveries,
+    /// which must not change the groups.
+    overflowed: Vec<(Ticket, Arc<Chunk>)>,
     turns_since_retry: u32,
     jobs_in_flight: usize,
     progress_requests: Vec<ProgressRequest>,
@@ -139,6 +142,7 @@ impl Dispatcher {
             queued: Unsynced::default(),
             retries: Vec::new(),
             prev_retries: Vec::new(),
+            overflowed: Vec::new(),
             turns_since_retry: 0,
             jobs_in_flight: 0,
             progress_requests: Vec::new(),
@@ -191,6 +195,7 @@ impl Dispatcher {
             }
         }
         self.serve_queued();
+        self.cancel_overflowed();
         self.shared.counters.behind.store(self.behind, Ordering::Relaxed);
         for id in std::mem::take(&mut self.touched) {
             if let Some(Some(stream)) = self.streams.get_mut(id as usize) {
@@ -274,6 +279,9 @@ impl Dispatcher {
             }
             chunk = &tailored;
         }
+        if watcher.with_prev && chunk.bytes(true) > self.shared.options.transaction_bytes_max {
+            return self.deliver_by_transaction(at, chunk, header);
+        }
         let Some(Some(stream)) = self.streams.get_mut(watcher.stream as usize) else {
             return Ok(());
         };
@@ -291,6 +299,49 @@ impl Dispatcher {
             self.touched.push(watcher.stream);
         }
         Ok(())
+    }
+
+    /// Like [`Self::deliver`], for a chunk that exceeds [`super::Options::transaction_bytes_max`].
+    fn deliver_by_transaction(
+        &mut self,
+        at: WatcherIndex,
+        chunk: &Arc<Chunk>,
+        header: Option<Revision>,
+    ) -> Result<(), Full> {
+        if chunk.revisions == 1 {
+            self.overflowed.push((self.watchers.ticket(at), Arc::clone(chunk)));
+            return Err(Full);
+        }
+        self.deliver_each(at, &Chunk::split(&chunk.changes, 1), header)
+    }
+
+    /// Delivers chunks in order. If one does not fit, the watcher continues there.
+    fn deliver_each(&mut self, at: WatcherIndex, chunks: &[Arc<Chunk>], header: Option<Revision>) -> Result<(), Full> {
+        for chunk in chunks {
+            self.deliver(at, chunk, header)?;
+            if let Some(watcher) = self.watchers.get_mut(at) {
+                watcher.next = watcher.next.max(chunk.last().next());
+            }
+        }
+        Ok(())
+    }
+
+    fn cancel_overflowed(&mut self) {
+        if self.overflowed.is_empty() {
+            return;
+        }
+        for (ticket, chunk) in std::mem::take(&mut self.overflowed) {
+            if self.watchers.redeem(ticket).is_some() {
+                let revision = chunk.first();
+                self.shared
+                    .options
+                    .observer
+                    .transaction_too_large(revision.0, chunk.bytes(true));
+                self.cancel_compacted(ticket.at, revision.next().0);
+            }
+        }
+        // A request may have waited for these watchers.
+        self.reply_to_progress();
     }
 
     fn set_state(&mut self, at: WatcherIndex, state: State) {

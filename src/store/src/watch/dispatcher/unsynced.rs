@@ -261,6 +261,7 @@ impl Dispatcher {
             from,
             with_prev,
             bytes_max,
+            transaction_bytes_max: self.shared.options.transaction_bytes_max,
         });
     }
 
@@ -372,13 +373,8 @@ impl Dispatcher {
         if self.watchers.redeem(ticket).is_none() {
             return; // cancelled meanwhile
         }
-        for chunk in chunks {
-            if self.deliver(at, chunk, Some(header)).is_err() {
-                return self.park(at);
-            }
-            if let Some(watcher) = self.watchers.redeem(ticket) {
-                watcher.next = watcher.next.max(chunk.last().next());
-            }
+        if self.deliver_each(at, chunks, Some(header)).is_err() {
+            return self.park(at);
         }
         let dispatched = self.dispatched;
         let Some(watcher) = self.watchers.redeem(ticket) else {

@@ -401,10 +401,10 @@ fn a_sweep_reads_much_at_once_and_keeps_responses_small() {
             outbox_bytes_max,
             ..Options::default()
         });
-        let value = "v".repeat(1000);
+        let long = format!("0/{}", "k".repeat(998));
         for revision in 2..3002 {
-            let value = if revision < 300 { &value } else { "" };
-            world.past.apply(&[put("0/key", value)]);
+            let key = if revision < 300 { &long } else { "0/key" };
+            world.past.apply(&[put(key, "")]);
         }
         world.hub.resync_all();
         let mut stream = world.hub.stream();
@@ -414,8 +414,8 @@ fn a_sweep_reads_much_at_once_and_keeps_responses_small() {
         let got = world.drain(&mut stream);
         assert_eq!(revisions(&got).concat(), Vec::from_iter(2..3002));
         for response in &got {
-            let values = response.events.iter().map(|event| &event.kv.as_ref().unwrap().value);
-            assert!(values.map(|value| value.len()).sum::<usize>() <= 51_000);
+            let keys = response.events.iter().map(|event| &event.kv.as_ref().unwrap().key);
+            assert!(keys.map(|key| key.len()).sum::<usize>() <= 51_000);
             assert!(response.events.len() <= 1000);
         }
         assert_eq!(world.past.reads().0 == 1, outbox_bytes_max == 4 << 20);
@@ -449,6 +449,48 @@ fn previous_values_count_towards_a_read_of_history() {
             .flat_map(|response| &response.events)
             .all(|event| event.prev_kv.is_some())
     );
+}
+
+#[test]
+fn a_transaction_whose_previous_values_exceed_the_memory_ends_their_watchers() {
+    for is_live in [true, false] {
+        let mut world = World::with(Options {
+            transaction_bytes_max: 50_000,
+            recent_batches: 0,
+            ..Options::default()
+        });
+        let keys = Vec::from_iter((0..100).map(|n| format!("a{n}")));
+        let puts = Vec::from_iter(keys.iter().map(|key| put(key, &"v".repeat(1000))));
+        world.write(&puts);
+        let mut stream = world.hub.stream();
+        let create = |stream: &mut WatchStream| {
+            for (key, end, prev_kv) in [("a", "b", true), ("a", "b", false), ("a99", "", true)] {
+                let request = watch(key, end, 3);
+                stream.create(WatchCreateRequest { prev_kv, ..request });
+            }
+        };
+        if is_live {
+            create(&mut stream);
+            world.drain(&mut stream);
+        }
+        // Revisions 3 to 6 fit one by one, but not together. Revision 7 does not fit.
+        let deletes = Vec::from_iter(keys.iter().map(|key| delete(key)));
+        let transactions = deletes[..40].chunks(10).chain([&deletes[40..]]);
+        let batches = transactions.map(|some| world.past.apply(some).unwrap());
+        world.hub.publish(batches.collect());
+        if !is_live {
+            world.stepper.dispatch();
+            create(&mut stream);
+        }
+        let got = world.drain(&mut stream);
+        let of = |id| got.iter().filter(move |response| response.watch_id == id);
+        let events = |id| of(id).map(|response| response.events.len()).sum::<usize>();
+        assert_eq!([0, 1, 2].map(events), [40, 100, 1]);
+        let last = of(0).next_back().unwrap();
+        assert_eq!((last.canceled, last.compact_revision), (true, 8));
+        assert_eq!(got.iter().filter(|response| response.canceled).count(), 1);
+        assert_eq!(world.past.reads().1, 41, "the other previous values stay unread");
+    }
 }
 
 #[test]
