@@ -56,7 +56,7 @@ impl Member {
     }
 
     /// Only what is committed and stays raises the alarm. Queued and compacted rows do not, because a member with a slow
-    /// disk would stop the writes of all others. Its own callers wait for the commits instead.
+    /// disk or a slow reader would stop the writes of all others. Its own callers wait for the space instead.
     async fn check_after_commits(self: &Arc<Self>, cost: u64, quota: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.limits.request_timeout;
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;

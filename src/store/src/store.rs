@@ -269,11 +269,11 @@ impl Store {
     }
 
     /// Whether [`Store::quota_used_bytes`] is about to fall, because the file still has rows that compaction removes.
-    /// Rows that an open read needs do not count.
+    /// That includes rows that an open read still needs.
     pub fn is_freeing_space(&self) -> bool {
         let shared = self.root.current.load();
         // In this order, because the compacting thread queues its removals before it becomes idle.
-        shared.compaction.is_busy() || shared.backend.has_queued_removals()
+        shared.compaction.has_work() || shared.backend.has_queued_removals()
     }
 
     /// Like [`Store::flush`], without waiting.

@@ -87,6 +87,12 @@ impl Compaction {
         state.busy && !state.stop
     }
 
+    /// Whether the thread has versions to remove, now or when open reads have ended.
+    pub fn has_work(&self) -> bool {
+        let state = self.state.lock();
+        (state.busy || state.wanted) && !state.stop
+    }
+
     /// Waits until the thread is idle, but at most 20 ms. The thread makes no pauses meanwhile.
     pub fn hurry(&self) {
         let mut state = self.state.lock();
