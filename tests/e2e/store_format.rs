@@ -8,6 +8,7 @@ use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Cluster, Config, Node, cluster, requires, wait};
 
 use crate::cluster::snapshots::write_until_purged;
+use crate::mounts::Tmpfs;
 use crate::support::{self, TestDir, binary, noise};
 use crate::{concurrency, quoratectl};
 
@@ -38,8 +39,11 @@ fn wait_formats(cluster: &Cluster, expected: &[u8]) {
 
 /// Writes values that shrink to a tenth.
 fn fill(node: &Node, prefix: &'static str, count: usize) {
+    fill_with(node, prefix, count, noise(VALUE_BYTES / 10).repeat(10));
+}
+
+fn fill_with(node: &Node, prefix: &'static str, count: usize, value: String) {
     let client = quorate_kit::client::Client::new(vec![node.rpc()]);
-    let value = noise(VALUE_BYTES / 10).repeat(10);
     wait_for(async move {
         for number in 0..count {
             client.put(format!("{prefix}/{number}"), value.clone()).await.unwrap();
@@ -161,6 +165,22 @@ fn an_upgraded_member_compresses_its_old_values_instead_of_raising_the_alarm() {
     assert_eq!(cluster[0].etcdctl().ok(&["alarm", "list"]), "");
 }
 
+/// Their pages are holes, so the file is much smaller than what the quota counts.
+#[test]
+fn an_upgraded_member_compresses_old_values_of_zeros() {
+    requires!(Etcd34);
+    let Some(old) = require(tools::LastRelease) else { return };
+    let _permit = concurrency::shared();
+    let mut cluster = Cluster::of(&old).members(1).start();
+    fill_with(&cluster[0], "zeros", VALUES_ABOVE_QUOTA, "\0".repeat(VALUE_BYTES));
+    cluster[0].config.extra.push(QUOTA.to_owned());
+    replace(&mut cluster, 0, &binary());
+    wait::until("a write to succeed", cluster::LIMIT, || {
+        cluster[0].etcdctl().call(&["put", "after", "1"]).ok.then_some(())
+    });
+    assert_eq!(cluster[0].etcdctl().ok(&["alarm", "list"]), "");
+}
+
 #[test]
 fn migrate_prepares_a_killed_member_for_the_last_release() {
     requires!(Etcd34);
@@ -190,6 +210,30 @@ fn a_downgrade_needs_room_for_further_writes() {
     wait::until("the refusal", cluster::LIMIT, || {
         let (_, printed) = downgrade(&own.node, &["validate", "3.6"]);
         printed.contains("a tenth of its quota").then_some(())
+    });
+}
+
+#[test]
+fn a_downgrade_needs_disk_space_for_the_plain_values() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let config = Config::new(binary(), dir.path());
+    let data_dir = config.data_dir();
+    std::fs::create_dir_all(&data_dir).unwrap();
+    let _disk = Tmpfs::mount(&data_dir, 280);
+    let node = Node::start(config);
+    fill(&node, "large", 200);
+    let (is_accepted, printed) = downgrade(&node, &["validate", "3.6"]);
+    assert!(is_accepted, "{printed}");
+
+    let ballast = File::create(data_dir.join("ballast")).unwrap();
+    wait::until("the refusal", cluster::LIMIT, || {
+        // The member may free log segments meanwhile.
+        let excess = quorate_os::fs::free_bytes(&data_dir).unwrap().saturating_sub(10 << 20);
+        let end = ballast.metadata().unwrap().len();
+        let _ = ballast.write_all_at(&vec![1; excess as usize], end);
+        let (is_accepted, printed) = downgrade(&node, &["validate", "3.6"]);
+        (!is_accepted && printed.contains("enlarge the disk")).then_some(())
     });
 }
 

@@ -7,6 +7,7 @@
 //! already, and accept writes for which this one has no room.
 
 use crate::member::Member;
+use crate::quota::has_room;
 use quorate_runtime::background_thread;
 use quorate_store::backend::Sizes;
 use quorate_types::{Error, Status};
@@ -16,7 +17,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
 /// How often the file's size is compared with the quota.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between the members' defragmentations, because a write needs the disks of most members.
 const MEMBER_DELAY: Duration = Duration::from_secs(10);
 /// The pause after a defragmentation is this many times its duration, so that it takes at most a twentieth of the time.
@@ -47,14 +48,17 @@ pub async fn below_quota(member: Arc<Member>) {
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        if !is_needed(member.store.sizes(), member.store.can_compress(), quota) {
-            continue;
+        // A member that needs compression does not wait for its turn, because its writes would fail meanwhile.
+        if !member.is_about_to_compress(quota) {
+            if !has_many_free_pages(member.store.sizes(), quota) {
+                continue;
+            }
+            sleep(stagger_delay(&member)).await;
+            if !has_many_free_pages(member.store.sizes(), quota) {
+                continue;
+            }
         }
-        sleep(stagger_delay(&member)).await;
         let sizes = member.store.sizes();
-        if !is_needed(sizes, member.store.can_compress(), quota) {
-            continue;
-        }
         info!(
             "current-db-size-bytes" = sizes.total_bytes,
             "current-db-size-in-use-bytes" = sizes.in_use_bytes,
@@ -74,14 +78,16 @@ pub async fn below_quota(member: Arc<Member>) {
 impl Member {
     /// Whether [`below_quota`] is going to compress old values, or is doing so.
     pub fn is_about_to_compress(&self, quota: u64) -> bool {
-        self.store.can_compress() && is_needed(self.store.sizes(), true, quota)
+        // The file can be smaller than what the quota counts, because pages of zeros are holes in it.
+        let bytes = self.store.sizes().total_bytes.max(self.store.quota_committed_bytes());
+        self.store.can_compress() && !has_room(bytes, Some(quota))
     }
 }
 
-/// Whether the file has 90% of the quota or more, and can shrink: by compression, or because an eighth is free.
-fn is_needed(sizes: Sizes, can_compress: bool, quota: u64) -> bool {
+/// Whether the file has 90% of the quota or more, and an eighth of it is free.
+fn has_many_free_pages(sizes: Sizes, quota: u64) -> bool {
     let free = sizes.total_bytes.saturating_sub(sizes.in_use_bytes);
-    sizes.total_bytes >= quota - quota / 10 && (can_compress || free >= sizes.total_bytes / 8)
+    !has_room(sizes.total_bytes, Some(quota)) && free >= sizes.total_bytes / 8
 }
 
 /// How long this member waits, so that members defragment one after another, in the order of their ids.
@@ -148,7 +154,7 @@ mod tests {
                 in_use_bytes,
                 ..Sizes::default()
             };
-            is_needed(sizes, false, 1000)
+            has_many_free_pages(sizes, 1000)
         };
         assert!(worth(900, 700));
         assert!(worth(3000, 2000));
