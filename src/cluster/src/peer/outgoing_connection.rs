@@ -321,11 +321,9 @@ impl Session {
 
     fn poll(&mut self, cx: &mut Context<'_>, calls: &mut mpsc::UnboundedReceiver<Call>) -> Result<(), SessionEnd> {
         loop {
-            let mut progressed = false;
             while self.out.len() < WRITE_BYTES
                 && let Poll::Ready(Some(call)) = calls.poll_recv(cx)
             {
-                progressed = true;
                 match call.reply {
                     Some(reply) => {
                         let number = self.queue_request(call.request);
@@ -334,8 +332,8 @@ impl Session {
                     None => self.queue_numbered(NO_RESPONSE, call.request),
                 }
             }
+            let may_have_calls = self.out.len() >= WRITE_BYTES;
             while self.pings.poll_tick(cx).is_ready() {
-                progressed = true;
                 let number = self.queue_request(Request::Ping(Ping {}));
                 if self.pending_pings.len() < PINGS_MAX {
                     self.pending_pings.push_back((number, Instant::now()));
@@ -351,14 +349,14 @@ impl Session {
             }
             self.flush()?;
             while let Poll::Ready(response) = self.poll_response(cx) {
-                progressed = true;
                 let response = response?;
                 self.last_contact = Instant::now();
                 self.handle_response(response)?;
             }
             self.count_received();
             self.poll_connection(cx)?;
-            if !progressed {
+            // All else has the waker, and needless polls of the connection are a large part of a small put's cost.
+            if !may_have_calls {
                 return Ok(());
             }
         }

@@ -36,7 +36,7 @@ pub(super) async fn run(port: PeerPort, requests: RecvStream, responses: h2::Sen
         loop {
             match link.poll(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Progress::Progressed) => {}
+                Poll::Ready(Progress::PollAgain) => {}
                 Poll::Ready(Progress::SessionEnd) => return Poll::Ready(()),
             }
         }
@@ -45,7 +45,8 @@ pub(super) async fn run(port: PeerPort, requests: RecvStream, responses: h2::Sen
 }
 
 pub(super) enum Progress {
-    Progressed,
+    /// The caller must poll again, because no waker may be registered.
+    PollAgain,
     SessionEnd,
 }
 
@@ -114,12 +115,12 @@ impl Responder {
     }
 
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
-        let mut progressed = false;
+        let mut has_received = false;
         while !self.ending && !self.is_full() {
             match self.reader.poll_next::<pb::Request>(cx) {
                 Poll::Pending => break,
                 Poll::Ready(Some(Ok(request))) => {
-                    progressed = true;
+                    has_received = true;
                     self.handle_request(request);
                 }
                 Poll::Ready(Some(Err(error))) if error.is_end() => {
@@ -138,18 +139,17 @@ impl Responder {
                 Poll::Ready(None) => self.ending = true,
             }
         }
-        if progressed && let Some(peer) = &self.peer {
+        let was_full = self.is_full();
+        if has_received && let Some(peer) = &self.peer {
             peer.received(self.reader.count());
         }
         while let Poll::Ready(Some((bytes, response))) = self.in_flight.poll_next_unpin(cx) {
-            progressed = true;
             self.in_flight_bytes -= bytes;
             self.queue_response(&response);
         }
         // A slow disk can hold up the requests in progress for longer than the peer waits for the response to a ping.
         // The peer would then send them all again on a new connection.
         while self.is_full() && self.keepalives.poll_tick(cx).is_ready() {
-            progressed = true;
             self.send_keepalive();
         }
         let may_defer = if self.ending { 0 } else { DEFERRED_BYTES_MAX };
@@ -169,8 +169,9 @@ impl Responder {
         if self.responses.poll_reset(cx).is_ready() {
             return Poll::Ready(Progress::SessionEnd);
         }
-        if progressed {
-            Poll::Ready(Progress::Progressed)
+        // The reader was not polled while the limits held, so it lacks the waker. All else has it.
+        if was_full && !self.is_full() {
+            Poll::Ready(Progress::PollAgain)
         } else {
             Poll::Pending
         }

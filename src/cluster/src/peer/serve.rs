@@ -67,7 +67,7 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
             let mut progressed = false;
             links.retain_mut(|link| match link.poll(cx) {
                 Poll::Pending => true,
-                Poll::Ready(Progress::Progressed) => {
+                Poll::Ready(Progress::PollAgain) => {
                     progressed = true;
                     true
                 }
