@@ -1,5 +1,6 @@
 //! Loads the state of a file: the index from the rows without their values, leases and members from their records.
 
+use std::collections::BTreeMap;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
@@ -22,7 +23,8 @@ use crate::mvcc::open_reads::OpenReads;
 use crate::mvcc::value_cache::ValueCache;
 use crate::planted;
 use crate::tables::Tables;
-use crate::tables::leases::{LEASE_BYTES, attachment_bytes};
+use crate::tables::leases::LEASE_BYTES;
+use crate::tables::leases::attachments::Attachments;
 use crate::tables::v2::Tree;
 
 /// Name of the record in which raft's membership is stored.
@@ -126,12 +128,16 @@ pub(super) fn expected_bytes(view: &View, index: &Index) -> Result<usize, Error>
     for table in LARGE_TABLES {
         view.scan_system(table, |name, value| bytes += LEASE_BYTES + name.len() + value.len())?;
     }
+    let mut attachments = Attachments::default();
+    let mut keys_by_lease = BTreeMap::new();
     index.each_newest(|key, newest| {
         if newest.lease != 0 {
-            bytes += attachment_bytes(key);
+            let keys = keys_by_lease.entry(newest.lease).or_default();
+            attachments.add(key, *keys);
+            *keys += 1;
         }
     });
-    Ok(bytes)
+    Ok(bytes + attachments.bytes())
 }
 
 /// One thread reads the rows, which mostly waits for the disk, while another sorts them.

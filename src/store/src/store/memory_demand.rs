@@ -10,7 +10,8 @@ use crate::command::Command;
 use crate::mvcc::SLICE_KEYS;
 use crate::mvcc::index::Resume;
 use crate::state::footprint::Footprint;
-use crate::tables::leases::{LEASE_BYTES, attachment_bytes};
+use crate::tables::leases::LEASE_BYTES;
+use crate::tables::leases::attachments::{attachment_bytes, reserved_bytes};
 use crate::tables::v2;
 
 /// The memory that a version or a tombstone adds to the index at most, on average.
@@ -106,6 +107,7 @@ impl Store {
         let range = KeyRange::new(delete.key.clone(), delete.range_end.clone());
         let shared = self.shared();
         let mut bytes = 0;
+        let mut attached = 0;
         let mut next = Some(Resume::Start);
         while let Some(from) = next.filter(|_| bytes <= enough) {
             next = shared
@@ -113,9 +115,12 @@ impl Store {
                 .read()
                 .index
                 .scan(&range, &from, i64::MAX, SLICE_KEYS, |key, version| {
+                    bytes += DELETION_BYTES + key.len();
                     // A key with a lease has paid for most of its deletion.
-                    let paid = if version.lease == 0 { 0 } else { attachment_bytes(key) };
-                    bytes += DELETION_BYTES + key.len() - paid;
+                    if version.lease != 0 {
+                        bytes -= reserved_bytes(key, attached);
+                        attached += 1;
+                    }
                     true
                 });
         }

@@ -3,6 +3,8 @@
 //!
 //! Attachments are not stored. At a start they are rebuilt from the newest version of each key.
 
+pub(crate) mod attachments;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -10,6 +12,7 @@ use bytes::Bytes;
 use quorate_types::proto::quorate::{self as wire, LeaseTable};
 use quorate_types::{Error as ApiError, LeaseId};
 
+use self::attachments::Attachments;
 use super::auth::permissions::Permissions;
 use crate::backend::{SystemTable, SystemWrite};
 use crate::lease_ttl::TTL_SECS_MAX;
@@ -52,8 +55,7 @@ pub struct LeaseInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leases {
     by_id: BTreeMap<i64, Lease>,
-    /// The sum of [`attachment_bytes`] over all attached keys.
-    attached_bytes: usize,
+    attachments: Attachments,
     /// The number of leases of each owner.
     counts: BTreeMap<Arc<[u8]>, u64>,
 }
@@ -61,15 +63,10 @@ pub struct Leases {
 /// The memory of a lease: its entry here, its deadline at the leader, and its checkpoint.
 pub const LEASE_BYTES: usize = 256;
 
-/// The memory of an attached key. It includes what the key's deletion needs, because an expiry can't be refused.
-pub(crate) fn attachment_bytes(key: &[u8]) -> usize {
-    256 + key.len()
-}
-
 impl Leases {
     /// The memory of all leases and attachments.
     pub fn bytes(&self) -> usize {
-        self.len() * LEASE_BYTES + self.attached_bytes
+        self.len() * LEASE_BYTES + self.attachments.bytes()
     }
 
     pub fn get(&self, id: LeaseId) -> Option<LeaseInfo> {
@@ -168,7 +165,9 @@ impl Leases {
     pub fn revoke(&mut self, id: i64, system: &mut Vec<SystemWrite>) -> Option<BTreeSet<Box<[u8]>>> {
         let lease = self.by_id.remove(&id)?;
         system.push((SystemTable::Lease, key(id), None));
-        self.attached_bytes -= lease.keys.iter().map(|key| attachment_bytes(key)).sum::<usize>();
+        for (others, key) in lease.keys.iter().enumerate() {
+            self.attachments.remove(key, others);
+        }
         if let Some(owner) = lease.owner {
             match self.count_of(&owner) {
                 ..=1 => self.counts.remove(&owner),
@@ -231,7 +230,7 @@ impl Leases {
         if let Some(lease) = self.by_id.get_mut(&from)
             && lease.keys.remove(key)
         {
-            self.attached_bytes -= attachment_bytes(key);
+            self.attachments.remove(key, lease.keys.len());
         }
         self.attach(key, to);
     }
@@ -240,7 +239,7 @@ impl Leases {
         if let Some(lease) = self.by_id.get_mut(&id)
             && lease.keys.insert(key.into())
         {
-            self.attached_bytes += attachment_bytes(key);
+            self.attachments.add(key, lease.keys.len() - 1);
         }
     }
 
