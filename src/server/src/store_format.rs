@@ -87,8 +87,12 @@ async fn lower(member: &Arc<Member>) -> Result<(), Status> {
     }
     info!("rewriting the store in format 1, because of a downgrade or a member of an older release");
     let rewritten = defragment::while_serving(member).await;
-    // Otherwise any later defragmentation would lower the format, without the check.
-    rewritten.inspect_err(|_| member.store.set_format(Format::Pieces))
+    if rewritten.is_err() {
+        // Otherwise any later defragmentation would lower the format, without the check. The format is that of the
+        // present file, because a snapshot may have replaced it with one of format 1.
+        member.store.set_format(member.store.format());
+    }
+    rewritten
 }
 
 /// Refuses a downgrade that would fill this member's quota or its disk.
