@@ -355,7 +355,7 @@ impl Session {
             }
             self.count_received();
             self.poll_connection(cx)?;
-            // All else has the waker, and needless polls of the connection are a large part of a small put's cost.
+            // Every other source has registered the waker, so only calls that did not fit need another round.
             if !may_have_calls {
                 return Ok(());
             }

@@ -31,7 +31,6 @@ pub(super) fn start(history: Arc<dyn History>, options: Options, slot: &OnceLock
     Ok(hub)
 }
 
-/// `events_bytes` limits the events queued for all clients together, and also those queued for the hub itself.
 pub(super) fn options(message_bytes_max: usize, plan: &Plan) -> Options {
     let options = Options::default();
     Options {
@@ -117,8 +116,8 @@ impl Observer for ErrorLog {
                 revision,
                 bytes,
                 repeated,
-                "ended a watch as compacted, because the previous values of one transaction need more than half of the \
-                 memory; raise the memory limit, or delete fewer keys at once"
+                "ended a watch as compacted, because one transaction's events with their previous values would take \
+                 more than half of the memory; raise the memory limit, or delete fewer keys at once"
             );
         }
     }

@@ -80,7 +80,7 @@ impl Job {
                 through = Revision(changes[end].revision().0 - 1);
                 changes.truncate(end);
             }
-            // Otherwise the dispatcher decides for each watcher, and has only the pairs of those read that stay.
+            // For a larger slice, the dispatcher ends the watchers that need too much, and requests the others' pairs.
             if Chunk::new(changes.clone()).is_some_and(|all| all.bytes(true) <= self.transaction_bytes_max) {
                 load_prevs(&changes, history)?;
             }
