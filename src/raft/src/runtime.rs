@@ -5,31 +5,27 @@
 //! its tasks at once, and its random numbers come from its seed. A task without a process runs as if the feature were
 //! off.
 
-#[cfg(feature = "testing")]
 mod openraft_runtime;
 #[cfg(feature = "testing")]
 mod process;
 #[cfg(feature = "testing")]
 mod simulated;
-#[cfg(feature = "testing")]
 pub mod watch;
 
 use openraft::async_runtime::AsyncRuntime;
 use std::io;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+pub use openraft_runtime::Runtime;
+
 #[cfg(feature = "testing")]
 pub use {
-    openraft_runtime::Runtime,
     process::Process,
     simulated::{spawn, spawn_blocking},
 };
 
 #[cfg(not(feature = "testing"))]
-pub use {
-    openraft::impls::TokioRuntime as Runtime,
-    tokio::{spawn, sync::watch, task::spawn_blocking},
-};
+pub use tokio::{spawn, task::spawn_blocking};
 
 /// Runs syncs, reads and long work on another thread than the one that sends heartbeats.
 pub(crate) async fn blocking_io<T: Send + 'static>(

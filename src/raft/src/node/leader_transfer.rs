@@ -7,7 +7,7 @@
 use super::{Node, Shared};
 use crate::handle::Role;
 use crate::leader_policy::{Trouble, successors};
-use crate::leadership::LeadershipWatch;
+use crate::leadership::{Leadership, LeadershipWatch};
 use crate::proposer::Proposer;
 use crate::types::TypeConfig;
 use openraft::async_runtime::WatchReceiver;
@@ -77,8 +77,13 @@ impl Node {
             shared.transfer_to_one_of(if_responding).await;
             // This member has voted, but a slow sync can delay the end of the election for any time.
             let mut leadership = self.leadership();
-            let elected = leadership.wait_for(|now| now.leader.is_some()).await;
-            elected.ok()?.leader
+            let mut elected = None;
+            let is_elected = |now: &Leadership| {
+                elected = now.leader;
+                elected.is_some()
+            };
+            leadership.wait_for(is_elected).await.ok()?;
+            elected
         };
         let transferred = timeout(limit, next_leader).await;
         // Another voter may have been elected because the target did not respond.

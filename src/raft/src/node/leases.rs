@@ -127,7 +127,7 @@ impl Node {
             let mut applied = self.applied();
             let recheck_at = Instant::now() + RECHECK_INTERVAL;
             loop {
-                applied.borrow_and_update();
+                applied.mark_unchanged();
                 let leases = shared.first_decided(ids, &reports);
                 if !leases.is_empty() {
                     return Ok(Decided { leases, committed });

@@ -1,4 +1,5 @@
-//! The runtime for openraft in simulations: tokio, with the tasks, channels and random numbers of a process.
+//! The runtime for openraft: tokio with [our watch channel](super::watch). In simulations it has the tasks and random
+//! numbers of a process.
 
 use openraft::OptionalSend;
 use openraft::async_runtime::AsyncRuntime;
@@ -17,6 +18,9 @@ impl AsyncRuntime for Runtime {
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    #[cfg(not(feature = "testing"))]
+    type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
+    #[cfg(feature = "testing")]
     type ThreadLocalRng = super::simulated::Rng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = super::watch::Watch;
@@ -51,6 +55,12 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
 
+    #[cfg(not(feature = "testing"))]
+    fn thread_rng() -> Self::ThreadLocalRng {
+        TokioRuntime::thread_rng()
+    }
+
+    #[cfg(feature = "testing")]
     fn thread_rng() -> Self::ThreadLocalRng {
         super::simulated::rng()
     }
