@@ -171,8 +171,8 @@ impl EtcdDirectory {
 }
 
 fn check_space(root: &Path, needed: u64) -> Result<()> {
-    let volume = rustix::fs::statvfs(root).with_context(|| format!("inspect {}", root.display()))?;
-    let available = volume.f_bavail.saturating_mul(volume.f_frsize);
+    // If the file system does not report its space, only the writes can tell.
+    let available = quorate_os::fs::free_bytes(root).unwrap_or(u64::MAX);
     ensure!(
         available >= needed,
         "the conversion needs {} MiB beside the old files, and {} has {} MiB: free space, or compact and defragment first",

@@ -58,8 +58,7 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
-        let volume = rustix::fs::statvfs(dir)?;
-        Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
+        quorate_os::fs::free_bytes(dir).ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
