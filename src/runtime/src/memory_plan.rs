@@ -9,7 +9,7 @@
 //! The kernel kills a process that exceeds its limit, so every component that grows under load gets a share of the
 //! limit. Caches, which fill up under any load, take at most 15 % of it. Even if all shares are in use at once, at
 //! least 40 % of the limit remains for the stored state, connections, the allocator's reserve and the page cache. (Both
-//! figures hold from 64 MiB on.)
+//! figures hold from 64 MiB on. They leave out the recent watch events, which take up to a sixty-fourth.)
 
 use std::fmt;
 

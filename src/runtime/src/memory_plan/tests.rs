@@ -53,7 +53,7 @@ fn the_shares_leave_room_for_the_rest() {
             v2_history,
             values,
             pages,
-            recent_events: _,
+            recent_events,
             warm: _,
             commit,
             pending,
@@ -75,6 +75,7 @@ fn the_shares_leave_room_for_the_rest() {
         assert!(caches + (state + v2_history) as u64 <= limit.bytes * 6 / 10);
         assert!(v2_keys < state && v2_keys as u64 > limit.bytes / 5);
         assert!(2 * commit <= pages);
+        assert!(recent_events as u64 <= limit.bytes / 64);
         assert!(readers as u64 <= mib / 16);
         assert!(16 * entries as u64 <= limit.bytes / 64);
         assert!(
