@@ -234,7 +234,7 @@ fn writers_slow_down_before_a_transfer_fills_the_disk() {
 }
 
 #[test]
-fn both_members_log_that_a_snapshot_does_not_fit_on_the_disk() {
+fn a_snapshot_that_does_not_fit_on_the_disk_is_logged_by_both_and_repeated_slowly() {
     requires!(Procfs, Mounts);
     let _permit = concurrency::shared();
     let leader = 0;
@@ -256,6 +256,7 @@ fn both_members_log_that_a_snapshot_does_not_fit_on_the_disk() {
     file.set_len(file.metadata().unwrap().len() - (1 << 20)).unwrap();
     drop(file);
 
+    let healed = Instant::now();
     cluster.links().heal_all();
     for member in [behind, leader] {
         wait::until("the cause in the log", LIMIT, || {
@@ -264,6 +265,10 @@ fn both_members_log_that_a_snapshot_does_not_fit_on_the_disk() {
             log.lines().any(names_cause).then_some(())
         });
     }
+    wait::until("five transfers", 4 * LIMIT, || {
+        (transfers_begun(&cluster, behind) >= 5).then_some(())
+    });
+    assert!(healed.elapsed() >= millis(4000), "they took {:?}", healed.elapsed());
     std::fs::remove_file(ballast).unwrap();
     cluster.wait_equal();
     cluster.kill_all();

@@ -36,6 +36,12 @@ const WINDOW_READS: usize = 16;
 /// Pause after a failed request. It is short, so that a peer that comes back gets its entries soon.
 const BACKOFF: Duration = Duration::from_millis(50);
 
+/// After a refused snapshot, the leader pauses for this many times the duration of the transfer, within these bounds. A
+/// follower whose disk is too small refuses each one, and would otherwise keep the leader's disk and link busy.
+const REFUSED_PAUSE_FACTOR: u32 = 9;
+const REFUSED_PAUSE_MIN: Duration = Duration::from_secs(1);
+const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(10);
+
 /// Creates a client for each peer. All clients share the links.
 pub struct Peers {
     pub network: Arc<dyn Network>,
@@ -314,13 +320,22 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let image = image.clone();
         // openraft takes a success for that of this call's snapshot, so an earlier one does not do.
         let running = interrupted.filter(|running| running.sends(&image));
+        // The closure takes the snapshot in either case, so nothing pins the image during the pause below.
         let transfer = running.unwrap_or_else(|| self.start_transfer(vote, snapshot, image));
+        let began = Instant::now();
+        let mut cancel = std::pin::pin!(cancel);
         let sent = tokio::select! {
             biased;
-            closed = cancel => return Err(StreamingError::Closed(closed)),
+            closed = &mut cancel => return Err(StreamingError::Closed(closed)),
             sent = self.transfer.insert(transfer).response() => sent,
         };
         self.transfer = None;
+        if let Err(PeerError::Refused { .. }) = sent {
+            let pause = (began.elapsed() * REFUSED_PAUSE_FACTOR).clamp(REFUSED_PAUSE_MIN, REFUSED_PAUSE_MAX);
+            if let Ok(closed) = tokio::time::timeout(pause, cancel).await {
+                return Err(StreamingError::Closed(closed));
+            }
+        }
         match sent {
             Ok(vote) => Ok(SnapshotResponse::new(vote)),
             Err(error @ PeerError::Lost { .. }) => Err(StreamingError::Network(NetworkError::new(&error))),
