@@ -123,6 +123,10 @@ pub struct Plan {
     /// The watch events of one transaction, with their previous values. They can't be sent in parts, so this is the
     /// point of refusal and no share.
     pub transaction_events: usize,
+    /// Large watch events that are queued or being sent. They are counted at twice their size, and overlap with `events`.
+    pub large_events: usize,
+    /// The stored values that one write may keep or return. This too is a point of refusal.
+    pub loaded_values: usize,
     /// Pieces of lists that are read before their clients want them.
     pub read_ahead: usize,
     /// Number of threads that read uncached values, not bytes. A disk reaches its rate only with many reads in flight.
@@ -170,6 +174,8 @@ impl Plan {
             responses: share(8, 8, 256),
             events: share(16, 4, 64),
             transaction_events: usize::try_from(limit.bytes / 2).unwrap_or(usize::MAX),
+            large_events: share(8, 8, u64::MAX / MIB),
+            loaded_values: share(4, 4, u64::MAX / MIB),
             read_ahead: usize::try_from((limit.bytes / 256).clamp(MIB / 4, 16 * MIB)).unwrap_or(usize::MAX),
             // Each thread keeps about 1 MiB in its own heap.
             readers: (limit.bytes / (32 * MIB)).clamp(4, 16) as usize,

@@ -15,8 +15,8 @@
 //!   from the history reader, one slice at a time, and delays no other watcher. A watcher is behind if it requested
 //!   past revisions, if its client reads slowly, or if a snapshot skipped revisions.
 //! * Memory is bounded. Queued events are charged with their size in memory, not on the wire. If an outbox is full, its
-//!   watchers go back to history until the client reads again. If the inbox is full, all watchers do. No watcher is
-//!   ever cancelled for being slow.
+//!   watchers go back to history until the client reads again. If the inbox is full, all watchers do. Streams take
+//!   turns with [`large_events`]. No watcher is ever cancelled for being slow.
 //!
 //! Invariants for each watcher:
 //! * `next` only grows, except when queued events are taken back out of the outbox.
@@ -33,6 +33,7 @@ mod inbox;
 mod index;
 mod intervals;
 mod jobs;
+mod large_events;
 mod outbox;
 mod payload;
 mod prev_reader;
@@ -77,6 +78,9 @@ pub struct Options {
     /// [`STREAM_SHARE_BYTES`], until slow streams have given up their queued events ([`Hub::tick_slow`]). An event that
     /// is queued on several streams counts for each, although it is in memory once.
     pub outboxes_bytes_max: usize,
+    /// Memory of the large events that all streams have queued or are sending. Beyond it, further large events and the
+    /// watchers that are behind wait. An event that several streams share counts once.
+    pub large_bytes_max: usize,
     /// How many responses one stream may have queued. Queued events of one watcher share a response, so this also
     /// limits how many watchers of a stream can have queued events.
     pub outbox_responses_max: usize,
@@ -108,6 +112,7 @@ impl Default for Options {
         Self {
             outbox_bytes_max: 4 << 20,
             outboxes_bytes_max: 64 << 20,
+            large_bytes_max: usize::MAX,
             outbox_responses_max: 4096,
             requests_max: 128,
             response_bytes: 256 << 10,

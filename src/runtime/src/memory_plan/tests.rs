@@ -64,6 +64,8 @@ fn the_shares_leave_room_for_the_rest() {
             responses,
             events,
             transaction_events: _,
+            large_events: _,
+            loaded_values: _,
             read_ahead,
             readers,
             connections,

@@ -14,6 +14,8 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// How long a client may take to read queued events before the hub drops them to free memory. Its watchers then read
 /// them from history again.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
+/// The same while other watchers wait for that memory.
+const SLOW_AFTER_IF_SHORT: Duration = Duration::from_secs(1);
 
 /// Minimum time between two log lines with the same error, because a failed read of history is retried twenty times a
 /// second.
@@ -37,6 +39,7 @@ pub(super) fn options(message_bytes_max: usize, plan: &Plan) -> Options {
         fragment_bytes: message_bytes_max,
         outbox_bytes_max: options.outbox_bytes_max.min(plan.events / 4),
         outboxes_bytes_max: plan.events,
+        large_bytes_max: plan.large_events,
         inbox_bytes_max: plan.events,
         // A stream whose client does not read keeps about four times this, beyond the limits above.
         response_bytes: options.response_bytes.min(plan.events / 64),
@@ -67,9 +70,14 @@ async fn tick_progress(hub: &Hub, requested: Duration) {
 }
 
 async fn tick_slow(hub: &Hub) {
+    let mut waited = Duration::ZERO;
     loop {
-        tokio::time::sleep(SLOW_AFTER).await;
-        hub.tick_slow();
+        tokio::time::sleep(SLOW_AFTER_IF_SHORT).await;
+        waited += SLOW_AFTER_IF_SHORT;
+        if waited >= SLOW_AFTER || hub.is_short_of_memory() {
+            waited = Duration::ZERO;
+            hub.tick_slow();
+        }
     }
 }
 

@@ -20,8 +20,8 @@ pub(super) struct Job {
     pub(super) from: Revision,
     pub(super) with_prev: bool,
     pub(super) bytes_max: usize,
-    /// See [`super::Options::transaction_bytes_max`].
-    pub(super) transaction_bytes_max: usize,
+    /// The previous pairs of a slice are read only if it then takes at most this much memory.
+    pub(super) loaded_bytes_max: usize,
 }
 
 /// The events that the members of a job want.
@@ -80,8 +80,8 @@ impl Job {
                 through = Revision(changes[end].revision().0 - 1);
                 changes.truncate(end);
             }
-            // For a larger slice, the dispatcher ends the watchers that need too much, and requests the others' pairs.
-            if Chunk::new(changes.clone()).is_some_and(|all| all.bytes(true) <= self.transaction_bytes_max) {
+            // For a larger slice, the dispatcher requests the pairs when there is memory for them.
+            if Chunk::new(changes.clone()).is_some_and(|all| all.bytes(true) <= self.loaded_bytes_max) {
                 load_prevs(&changes, history)?;
             }
         }

@@ -97,6 +97,14 @@ enum State {
     Parked,
 }
 
+/// Why a watcher did not get a chunk.
+enum Blocked {
+    /// Its own stream has no room, or the watcher is about to end.
+    ByStream,
+    /// See [`super::large_events`].
+    ByMemory,
+}
+
 struct Watcher {
     id: i64,
     stream: StreamId,
@@ -207,7 +215,7 @@ impl Dispatcher {
                 }
             }
         }
-        self.queued.has_more()
+        self.queued.has_more() && !self.shared.is_short_of_memory()
     }
 
     pub(super) fn wait(&self, at_most: Option<Duration>) -> WakeReason {
@@ -258,7 +266,7 @@ impl Dispatcher {
 
     /// Queues the events of the chunk that the watcher wants. The response's header gets the revision `header`, or that
     /// of the last event if it is `None`.
-    fn deliver(&mut self, at: WatcherIndex, chunk: &Arc<Chunk>, header: Option<Revision>) -> Result<(), Full> {
+    fn deliver(&mut self, at: WatcherIndex, chunk: &Arc<Chunk>, header: Option<Revision>) -> Result<(), Blocked> {
         let Some(watcher) = self.watchers.get_mut(at) else {
             return Ok(());
         };
@@ -285,14 +293,18 @@ impl Dispatcher {
         let Some(Some(stream)) = self.streams.get_mut(watcher.stream as usize) else {
             return Ok(());
         };
-        watcher.last_position = stream.outbox.deliver(Delivery {
+        if !self.shared.admit(chunk, watcher.with_prev) {
+            return Err(Blocked::ByMemory);
+        }
+        let delivered = stream.outbox.deliver(Delivery {
             watch_id: watcher.id,
             header: header.unwrap_or(chunk.last()),
             chunk,
             with_prev: watcher.with_prev,
             may_split: watcher.may_split,
             join: watcher.last_position,
-        })?;
+        });
+        watcher.last_position = delivered.map_err(|Full| Blocked::ByStream)?;
         watcher.sent = true;
         if !stream.touched {
             stream.touched = true;
@@ -307,16 +319,21 @@ impl Dispatcher {
         at: WatcherIndex,
         chunk: &Arc<Chunk>,
         header: Option<Revision>,
-    ) -> Result<(), Full> {
+    ) -> Result<(), Blocked> {
         if chunk.revisions == 1 {
             self.overflowed.push((self.watchers.ticket(at), Arc::clone(chunk)));
-            return Err(Full);
+            return Err(Blocked::ByStream);
         }
         self.deliver_each(at, &Chunk::split(&chunk.changes, 1), header)
     }
 
     /// Delivers chunks in order. If one does not fit, the watcher continues there.
-    fn deliver_each(&mut self, at: WatcherIndex, chunks: &[Arc<Chunk>], header: Option<Revision>) -> Result<(), Full> {
+    fn deliver_each(
+        &mut self,
+        at: WatcherIndex,
+        chunks: &[Arc<Chunk>],
+        header: Option<Revision>,
+    ) -> Result<(), Blocked> {
         for chunk in chunks {
             self.deliver(at, chunk, header)?;
             if let Some(watcher) = self.watchers.get_mut(at) {
@@ -349,6 +366,14 @@ impl Dispatcher {
             self.behind += u64::from(state != State::Synced);
             self.behind -= u64::from(watcher.state != State::Synced);
             watcher.state = state;
+        }
+    }
+
+    /// The watcher continues at its `next` when it is no longer blocked.
+    fn hold_back(&mut self, at: WatcherIndex, blocked: Blocked) {
+        match blocked {
+            Blocked::ByStream => self.park(at),
+            Blocked::ByMemory => self.queue(at),
         }
     }
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use quorate_types::proto::inspectpb::Watcher;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -44,6 +44,8 @@ pub(super) struct Counters {
     pub(super) watchers: AtomicU64,
     pub(super) behind: AtomicU64,
     pub(super) totals: Arc<Totals>,
+    /// See [`super::large_events`].
+    pub(super) large_bytes: AtomicUsize,
 }
 
 /// Figures for the metrics page.
@@ -136,6 +138,11 @@ impl Hub {
         self.shared.inbox.evict_slow();
     }
 
+    /// Whether watchers wait for [`Options::large_bytes_max`]. [`Hub::tick_slow`] should then be called more often.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.shared.is_short_of_memory()
+    }
+
     /// Call this if batches may have been missed or a snapshot has replaced the store, and before anything newer is
     /// published. Batches published before are dropped, and all watchers catch up from history.
     pub fn resync_all(&self) {
@@ -162,6 +169,7 @@ impl Hub {
             watchers,
             behind,
             totals,
+            large_bytes: _,
         } = &self.shared.counters;
         Stats {
             streams: streams.load(Ordering::Relaxed),

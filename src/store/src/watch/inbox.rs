@@ -38,6 +38,8 @@ pub(super) enum Request {
     Progress(StreamId),
     /// The stream's outbox has room again.
     Drained(StreamId),
+    /// There is memory for large events again.
+    MemoryFreed,
     /// Previous pairs for the stream could not be read.
     PrevsFailed(StreamId),
     Close(StreamId),

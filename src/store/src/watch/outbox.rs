@@ -12,6 +12,7 @@
 //! Events that a slow client does not read can be taken back ([`Outbox::take_back`]). The watchers read them from
 //! history again when the client reads on.
 
+use super::large_events::Charge;
 use super::payload::{Change, Chunk};
 use super::response::{Events, Response};
 use super::{Options, REVISIONS_PER_RESPONSE, STREAM_SHARE_BYTES};
@@ -63,6 +64,10 @@ struct State {
     /// watcher that gets them. The other watchers get them soon after, so the memory that is not charged stays below
     /// what may be queued anyway.
     charged: (Weak<Chunk>, bool),
+    /// The charges of the last response that the stream has taken. It is sent when the stream asks for the next one.
+    sending: Vec<Arc<Charge>>,
+    /// That response was taken before the last call of [`Outbox::is_slow`].
+    is_sending_late: bool,
     /// Queued events whose previous pairs have to be read. Weak, because they may be taken back.
     lacking_prevs: VecDeque<Weak<Change>>,
     /// A job for those pairs is queued or running.
@@ -361,6 +366,8 @@ impl Outbox {
     }
 
     fn pop_locked(&self, state: &mut State) -> Popped {
+        state.sending.clear();
+        state.is_sending_late = false;
         let Some(queued) = state.queue.pop_front_if(|queued| !queued.response.events.lacks_prevs()) else {
             if state.ended {
                 return Popped::Ended;
@@ -370,6 +377,7 @@ impl Outbox {
             let drained = state.queue.is_empty() && state.stalled.take().is_some();
             return Popped::Empty { drained };
         };
+        state.sending.extend(queued.response.events.charges());
         state.front += 1;
         self.subtract(state, queued.bytes + RESPONSE_OVERHEAD, queued.events);
         self.totals.taken.fetch_add(queued.events as u64, Ordering::Relaxed);
@@ -422,9 +430,13 @@ impl Outbox {
     }
 
     /// Whether a response that was queued at the last call is still queued. A stream that waits for previous pairs is
-    /// not slow, because it would have to read them all again.
+    /// not slow, because it would have to read them all again. Also ends the charges of a response that was being sent
+    /// at the last call.
     pub(super) fn is_slow(&self) -> bool {
         let mut state = self.state.lock();
+        if std::mem::replace(&mut state.is_sending_late, true) {
+            state.sending.clear();
+        }
         let end = state.front + state.queue.len() as u64;
         let checked_at = std::mem::replace(&mut state.checked_at, end);
         state.front < checked_at.min(end) && !state.waits_for_prevs()
@@ -487,6 +499,7 @@ impl Outbox {
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
+        state.sending.clear();
         state.lacking_prevs.clear();
         let queue = std::mem::take(&mut state.queue);
         state.front += queue.len() as u64;

@@ -2,6 +2,7 @@
 
 use super::REVISIONS_PER_RESPONSE;
 use super::history::{History, HistoryError, Peeked};
+use super::large_events::Charge;
 use crate::event::{Event, EventKind};
 use bytes::Bytes;
 use prost::encoding::message;
@@ -192,6 +193,8 @@ pub(super) struct Chunk {
     prevs: usize,
     /// Some previous pairs were not read yet when the chunk was made.
     lacked_prevs: bool,
+    /// Without and with previous pairs.
+    charges: [OnceLock<Arc<Charge>>; 2],
 }
 
 impl Chunk {
@@ -205,6 +208,7 @@ impl Chunk {
             prev_len: 0,
             prevs: 0,
             lacked_prevs: false,
+            charges: Default::default(),
         };
         for change in &chunk.changes {
             debug_assert!(change.revision() >= last, "events out of order");
@@ -243,6 +247,11 @@ impl Chunk {
     pub(super) fn lacks_prevs(&self) -> bool {
         // From the end, because they are read from the front.
         self.lacked_prevs && self.changes.iter().rev().any(|change| change.lacks_prev())
+    }
+
+    /// Set once a large chunk is queued.
+    pub(super) fn charge(&self, with_prev: bool) -> &OnceLock<Arc<Charge>> {
+        &self.charges[usize::from(with_prev)]
     }
 
     pub(super) fn first(&self) -> Revision {

@@ -1,5 +1,6 @@
 //! Responses of watch streams and their encoding: a small head for each response, then the shared bytes of the events.
 
+use super::large_events::Charge;
 use super::payload::{Change, Chunk};
 use bytes::Bytes;
 use prost::Message;
@@ -63,6 +64,11 @@ impl Events {
 
     fn changes(&self) -> impl Iterator<Item = &Arc<Change>> {
         self.first.iter().chain(&self.more).flat_map(|chunk| &chunk.changes)
+    }
+
+    pub(super) fn charges(&self) -> impl Iterator<Item = Arc<Charge>> {
+        let chunks = self.first.iter().chain(&self.more);
+        chunks.filter_map(|chunk| chunk.charge(self.with_prev).get().cloned())
     }
 
     /// Only the first chunk can lack them, because such a chunk joins no other.

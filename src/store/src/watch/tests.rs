@@ -2,6 +2,7 @@
 
 mod behaviour;
 mod catch_up;
+mod large_events;
 mod model;
 mod permissions;
 mod prevs;

@@ -62,6 +62,8 @@ impl Dispatcher {
                     }
                 }
             }
+            // Each turn serves the watchers that wait.
+            Request::MemoryFreed => {}
             Request::PrevsFailed(stream) => self.reread_with_prevs(stream),
             Request::Close(stream) => self.close(stream),
         }

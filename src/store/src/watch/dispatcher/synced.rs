@@ -63,17 +63,17 @@ impl Dispatcher {
             if watcher.state != State::Synced {
                 continue;
             }
-            let full = self.deliver(at, &chunk, None).is_err();
+            let delivered = self.deliver(at, &chunk, None);
             let Some(watcher) = self.watchers.get_mut(at) else {
                 continue;
             };
-            if !full {
+            let Err(blocked) = delivered else {
                 watcher.next = watcher.next.max(chunk.last().next());
                 continue;
-            }
+            };
             // The watcher continues from history at this chunk. It has got everything before.
             watcher.next = watcher.next.max(chunk.first());
-            self.park(at);
+            self.hold_back(at, blocked);
         }
     }
 

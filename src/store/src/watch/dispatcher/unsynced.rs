@@ -151,6 +151,7 @@ impl Dispatcher {
     pub(super) fn serve_queued(&mut self) {
         let mut budget = RECENT_PER_TURN;
         while budget > 0
+            && !self.shared.is_short_of_memory()
             && let Some(next) = self.queued.queue.front().copied()
         {
             if !self.recent.has(next) && next <= self.dispatched {
@@ -166,6 +167,9 @@ impl Dispatcher {
                 self.queued.queue.pop_front();
                 self.queued.lines.remove(&next);
             }
+        }
+        if self.shared.is_short_of_memory() {
+            return;
         }
         while self.jobs_in_flight < JOBS_MAX
             && let Some(lines) = self.queued.take_for_sweep()
@@ -250,9 +254,10 @@ impl Dispatcher {
         if members.is_empty() {
             return;
         }
+        let options = &self.shared.options;
         let bytes_max = match scope {
-            Scope::Range(_) => self.shared.options.response_bytes,
-            Scope::Sweep(_) => self.shared.options.sweep_bytes,
+            Scope::Range(_) => options.response_bytes,
+            Scope::Sweep(_) => options.sweep_bytes,
         };
         self.jobs_in_flight += 1;
         self.shared.jobs.push(Job {
@@ -261,7 +266,7 @@ impl Dispatcher {
             from,
             with_prev,
             bytes_max,
-            transaction_bytes_max: self.shared.options.transaction_bytes_max,
+            loaded_bytes_max: options.transaction_bytes_max.min(options.large_bytes_max),
         });
     }
 
@@ -373,8 +378,8 @@ impl Dispatcher {
         if self.watchers.redeem(ticket).is_none() {
             return; // cancelled meanwhile
         }
-        if self.deliver_each(at, chunks, Some(header)).is_err() {
-            return self.park(at);
+        if let Err(blocked) = self.deliver_each(at, chunks, Some(header)) {
+            return self.hold_back(at, blocked);
         }
         let dispatched = self.dispatched;
         let Some(watcher) = self.watchers.redeem(ticket) else {
@@ -391,7 +396,8 @@ impl Dispatcher {
     /// If all streams together have too much queued, slow streams give up their events, to read them from history
     /// later.
     pub(super) fn evict_slow(&mut self) {
-        let over = self.shared.counters.totals.bytes.load(Ordering::Relaxed) >= self.shared.options.outboxes_bytes_max;
+        let queued_bytes = self.shared.counters.totals.bytes.load(Ordering::Relaxed);
+        let over = queued_bytes >= self.shared.options.outboxes_bytes_max || self.shared.is_short_of_memory();
         for id in 0..self.streams.len() {
             let Some(Some(stream)) = self.streams.get(id) else {
                 continue;

@@ -167,6 +167,7 @@ impl Model {
         let world = World::with(Options {
             outbox_bytes_max: 3500,
             outboxes_bytes_max: 5000,
+            large_bytes_max: 4000,
             outbox_responses_max: 6,
             response_bytes: 500,
             sweep_bytes: 2000,
@@ -291,6 +292,7 @@ impl Model {
         let stats = self.world.hub.stats();
         assert_eq!((stats.streams, stats.watchers, stats.behind), (0, 0, 0));
         assert_eq!((stats.queued_bytes, stats.pending_events), (0, 0));
+        assert!(!self.world.hub.is_short_of_memory());
     }
 
     fn rest(&mut self) {
