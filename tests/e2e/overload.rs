@@ -10,13 +10,17 @@ use quorate_kit::{Rpc, latency, requires, wait};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest,
-    LeaseLeasesResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, RequestOp,
-    TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest,
+    WatchRequest, WatchResponse,
 };
 
 use crate::concurrency::alone;
-use crate::support::{RANGE, TXN, WATCH, assert_serves, metric, noise, percentile, prefix, put_at, start, start_with};
+use crate::support::{
+    COMPACT, DELETE, RANGE, TXN, WATCH, assert_serves, metric, noise, percentile, prefix, put, put_at, start,
+    start_with,
+};
 
 const MIB: u64 = 1 << 20;
 
@@ -594,6 +598,42 @@ async fn a_slow_reader_raises_no_alarm() {
     }
     assert_eq!(finish(response).await.unwrap().grpc_status.as_deref(), Some("0"));
     put("other".to_owned()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn frequent_compactions_do_not_hide_a_full_store() {
+    let own = start_with(|config| config.flag("--quota-backend-bytes=8388608"));
+    let rpc = own.node.rpc();
+    let small = own.node.rpc();
+    for key in 0..3000 {
+        put_at(&small, format!("small/{key}"), "").await;
+    }
+    let compacting = tokio::spawn(async move {
+        for key in 0..3000 {
+            let delete = DeleteRangeRequest {
+                key: format!("small/{key}").into(),
+                ..DeleteRangeRequest::default()
+            };
+            let deleted: DeleteRangeResponse = small.unary(DELETE, &delete).await.unwrap();
+            let revision = deleted.header.unwrap().revision;
+            let physical = false;
+            let compaction = CompactionRequest { revision, physical };
+            let _: CompactionResponse = small.unary(COMPACT, &compaction).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    });
+    let mut puts = 0;
+    while put(&rpc, format!("big/{puts}"), noise(100_000)).await.is_ok() {
+        puts += 1;
+        assert!(puts < 200, "the quota holds");
+    }
+    let alarms: AlarmResponse = rpc
+        .unary("/etcdserverpb.Maintenance/Alarm", &AlarmRequest::default())
+        .await
+        .unwrap();
+    assert_eq!(alarms.alarms.len(), 1);
+    assert!(!compacting.is_finished());
+    compacting.abort();
 }
 
 /// A client that begins to read its response late still gets all of it.

@@ -11,17 +11,20 @@ use crate::member::Member;
 use crate::store_format;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::{Error, Status};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 /// How often the size is compared with the quota.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The same for a write that waits for a commit.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A member that finishes a compaction within this time has no backlog of them.
+const COMPACTION_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// The one proposal of the alarm that all refused requests wait for.
 #[derive(Default)]
@@ -60,11 +63,14 @@ impl Member {
     async fn check_after_commits(self: &Arc<Self>, cost: u64, quota: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.limits.request_timeout;
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
+        // With frequent compactions, some rows are always about to be removed. They count only while this member lags.
+        let mut catching_up = pin!(self.catch_up_with_compactions());
+        let mut has_caught_up = false;
         loop {
             // An upgraded member may not have noticed yet that it can compress.
             store_format::raise_if_due(self);
             // Read before the size, because the removal may end between the two.
-            let is_freeing_space = self.store.is_freeing_space() || self.is_about_to_compress(quota);
+            let is_freeing_space = !has_caught_up && self.store.is_freeing_space() || self.is_about_to_compress(quota);
             if self.fits(cost, quota) {
                 return Ok(());
             }
@@ -77,7 +83,22 @@ impl Member {
                 return Err(Error::NoSpace.into());
             }
             self.store.commit_soon();
-            sleep(COMMIT_POLL_INTERVAL).await;
+            tokio::select! {
+                () = &mut catching_up, if !has_caught_up => has_caught_up = true,
+                () = sleep(COMMIT_POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    async fn catch_up_with_compactions(&self) {
+        loop {
+            let newest = self.wait_for_compaction(self.store.compacted());
+            match timeout(COMPACTION_LAG_MAX, newest).await {
+                Ok(Ok(())) => return,
+                // The store has failed or is being replaced.
+                Ok(Err(_)) => std::future::pending().await,
+                Err(_) => {}
+            }
         }
     }
 
