@@ -4,6 +4,7 @@
 //! be created, the limit is set by `--memory-limit`, and the test compares the memory in use with it.
 
 mod state;
+mod stored_values;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -7,6 +7,7 @@ mod defragment;
 mod feed;
 mod history;
 mod limits;
+mod loaded_values;
 mod memory_demand;
 mod memory_reservation;
 mod open;

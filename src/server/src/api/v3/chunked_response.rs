@@ -7,7 +7,7 @@ use crate::member::Member;
 use crate::readers::Readers;
 use bytes::{Bytes, BytesMut};
 use quorate_edge::rpc::{PieceFuture, Reply, ReplyBody};
-use quorate_runtime::memory_budget::Reserved;
+use quorate_runtime::memory_budget::{Budget, Reserved};
 use quorate_store::RangeResult;
 use quorate_types::Status;
 use std::collections::VecDeque;
@@ -24,12 +24,19 @@ const PIECE_SIZE: PieceSize = PieceSize {
     ahead_bytes_max: 256 << 10,
 };
 
+/// If long values make the pieces larger than this, a response waits for the memory of one.
+const UNRESERVED_BYTES_MAX: usize = PIECE_SIZE.ahead_bytes_max;
+
+/// It reserves at most this much, because a value may be longer than the whole budget.
+const RESERVED_BYTES_MAX: usize = 4 << 20;
+
 /// A message under construction: finished bytes, and ranges whose pairs are read later.
 pub struct ChunkedResponse {
     parts: VecDeque<Part>,
     len: usize,
     readers: Arc<Readers>,
     held: Option<Reserved>,
+    piece_memory: Option<Reserved>,
 }
 
 enum Part {
@@ -46,6 +53,7 @@ impl ChunkedResponse {
             len: 0,
             readers: member.readers.clone(),
             held,
+            piece_memory: None,
         }
     }
 
@@ -67,8 +75,13 @@ impl ChunkedResponse {
     }
 
     /// Returns a small message whole, and a large one as a body that is produced as the client takes it.
-    pub async fn reply(mut self) -> Result<Reply, Status> {
+    pub async fn reply(mut self, memory: &Budget) -> Result<Reply, Status> {
         if self.len > WHOLE_BYTES {
+            // The first piece stands for all, because a body that has begun can no longer end with a clear refusal.
+            let piece_bytes = self.first_piece_len();
+            if piece_bytes > UNRESERVED_BYTES_MAX {
+                self.piece_memory = Some(memory.reserve(piece_bytes.min(RESERVED_BYTES_MAX)).await?);
+            }
             return Ok(Reply::Body(Box::new(self)));
         }
         let mut message = BytesMut::with_capacity(self.len);
@@ -78,10 +91,19 @@ impl ChunkedResponse {
         Ok(Reply::Message(message.freeze()))
     }
 
+    fn first_piece_len(&mut self) -> usize {
+        let of_pairs = |part: &mut Part| match part {
+            Part::Bytes(_) => None,
+            Part::Pairs(pairs, _) => Some(pairs.next_len(PIECE_SIZE)),
+        };
+        self.parts.iter_mut().find_map(of_pairs).unwrap_or(0)
+    }
+
     async fn piece(&mut self) -> Result<Option<Bytes>, Status> {
         let (mut pairs, left) = match self.parts.pop_front() {
             None => {
                 self.held = None;
+                self.piece_memory = None;
                 return Ok(None);
             }
             Some(Part::Bytes(bytes)) => return Ok(Some(bytes)),

@@ -39,7 +39,7 @@ pub async fn range(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
     let (result, held) = selected?;
     let mut parts = ChunkedResponse::new(member, held);
     push_range(&mut parts, result, |result| member.header(result.revision));
-    parts.reply().await
+    parts.reply(&member.memory).await
 }
 
 /// Runs a range read, behind a read barrier unless it is serializable.
@@ -188,7 +188,7 @@ pub async fn read_only_txn(
     for range in result.ranges {
         push_response_op(&mut parts, range);
     }
-    parts.reply().await
+    parts.reply(&member.memory).await
 }
 
 /// Reads a few pairs of each range, all at one revision.

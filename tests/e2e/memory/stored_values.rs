@@ -1,0 +1,157 @@
+//! Short requests of many clients that each load large stored values. The values compress well, so the disk slows
+//! nothing down.
+
+use quorate_kit::rpc::LIMIT;
+use quorate_kit::{Rpc, requires};
+use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_types::proto::etcdserverpb::{self as pb};
+use tokio::task::JoinSet;
+use tonic::Code;
+
+use super::Limited;
+use crate::concurrency::alone;
+use crate::support::{self, DELETE, PUT, TXN, TestNode, WATCH, get, prefix, put_at};
+
+fn start(limited: &Limited) -> TestNode {
+    support::start_with(|mut config| {
+        limited.hold(&mut config);
+        config
+    })
+}
+
+fn delete_prefix(key: &str) -> pb::DeleteRangeRequest {
+    let range = prefix(key);
+    pb::DeleteRangeRequest {
+        key: range.key,
+        range_end: range.range_end,
+        prev_kv: false,
+    }
+}
+
+/// Watches a prefix with `prev_kv` until the revision `last`. Returns the number of events.
+async fn count_events(rpc: Rpc, key: String, first: i64, last: i64) -> usize {
+    let range = prefix(&key);
+    let create = pb::WatchCreateRequest {
+        key: range.key,
+        range_end: range.range_end,
+        start_revision: first,
+        prev_kv: true,
+        fragment: true,
+        ..Default::default()
+    };
+    let request = pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    };
+    let mut stream = rpc.bidi(WATCH, &request).await.unwrap();
+    let mut events = 0;
+    loop {
+        let response: pb::WatchResponse = stream.next(3 * LIMIT).await.unwrap().unwrap();
+        assert!(!response.canceled, "{response:?}");
+        events += response.events.len();
+        let newest = response.events.last().and_then(|event| event.kv.as_ref());
+        if !response.fragment && newest.is_some_and(|pair| pair.mod_revision == last) {
+            return events;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watches_of_one_large_deletion_take_turns() {
+    const WATCHES: usize = 6;
+    const KEYS: usize = 100;
+    requires!(Procfs);
+    let _permit = alone();
+    let limited = Limited::to_mib(64);
+    let mut own = start(&limited);
+    let rpc = own.node.rpc();
+    let mut written = 0;
+    for number in 0..WATCHES * KEYS {
+        written = put_at(&rpc, format!("a/{}/{number}", number % WATCHES), vec![1; 100_000]).await;
+    }
+    let deleted = written + 1;
+    let watch = |part| count_events(own.node.rpc(), format!("a/{part}/"), deleted, deleted);
+    let watches: JoinSet<_> = (0..WATCHES).map(watch).collect();
+    let _: pb::DeleteRangeResponse = rpc.unary(DELETE, &delete_prefix("a/")).await.unwrap();
+    assert_eq!(watches.join_all().await, [KEYS; WATCHES]);
+    limited.check(&mut own.node);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_watches_resume_in_a_history_of_large_values() {
+    const PUTS: i64 = 60;
+    requires!(Procfs);
+    let _permit = alone();
+    let limited = Limited::to_mib(64);
+    let mut own = start(&limited);
+    let rpc = own.node.rpc();
+    let mut last = 0;
+    for number in 0..PUTS {
+        last = put_at(&rpc, format!("a/{}", number % 5), vec![1; 300_000]).await;
+    }
+    let mut watches = JoinSet::new();
+    for missed in 1..=PUTS {
+        let events = count_events(own.node.rpc(), "a/".to_owned(), last + 1 - missed, last);
+        watches.spawn(async move { assert_eq!(events.await, missed as usize) });
+    }
+    watches.join_all().await;
+    limited.check(&mut own.node);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_that_load_large_values_wait_or_are_refused() {
+    const KEYS: usize = 100;
+    const VALUE_BYTES: usize = 1_000_000;
+    requires!(Procfs);
+    let _permit = alone();
+    let limited = Limited::to_mib(64);
+    let mut own = start(&limited);
+    let rpc = own.node.rpc();
+    let key = |number| format!("a/{number}");
+    for number in 0..KEYS {
+        put_at(&rpc, key(number), vec![0; VALUE_BYTES]).await;
+    }
+    let keep = |number| pb::PutRequest {
+        ignore_value: true,
+        ..pb::PutRequest::new(key(number), "", 0)
+    };
+
+    let as_op = |put| pb::RequestOp {
+        request: Some(Request::RequestPut(put)),
+    };
+    let keep_all = pb::TxnRequest {
+        success: (0..KEYS).map(keep).map(as_op).collect(),
+        ..Default::default()
+    };
+    let delete_all = pb::DeleteRangeRequest {
+        prev_kv: true,
+        ..delete_prefix("a/")
+    };
+    for refusal in [
+        rpc.unary::<pb::TxnResponse>(TXN, &keep_all).await.unwrap_err(),
+        rpc.unary::<pb::TxnResponse>(DELETE, &delete_all).await.unwrap_err(),
+    ] {
+        assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    }
+
+    let clients = Vec::from_iter((0..KEYS).map(|number| (number, own.node.rpc())));
+    let mut gets = JoinSet::new();
+    for (number, rpc) in clients.clone() {
+        gets.spawn(async move { get(&rpc, key(number)).await.unwrap().kvs[0].value.len() });
+    }
+    assert_eq!(gets.join_all().await, [VALUE_BYTES; KEYS]);
+
+    let replace = |number| pb::PutRequest {
+        prev_kv: true,
+        ..pb::PutRequest::new(key(number), "short", 0)
+    };
+    for request in [&keep as &dyn Fn(usize) -> pb::PutRequest, &replace] {
+        let mut puts = JoinSet::new();
+        for (number, rpc) in clients.clone() {
+            let request = request(number);
+            puts.spawn(async move { drop(rpc.unary::<pb::PutResponse>(PUT, &request).await.unwrap()) });
+        }
+        puts.join_all().await;
+    }
+    limited.check(&mut own.node);
+}
