@@ -245,11 +245,15 @@ impl Member {
         let proposal = self.counts.requests.proposal(Op::of(command));
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.
-            let _held = waiting(
+            let mut held = waiting(
                 Step::Memory,
                 pin!(self.writes.take(command.encoded_len() + loaded_bytes + COMMAND_BYTES)),
             )
             .await;
+            if loaded_bytes > 0 {
+                // Apply loads the values even if the caller has cancelled.
+                reservation.hold(Box::new(held.take()));
+            }
             let audited = self.activity.audit().map(|audit| audit.proposal(command, &self.store));
             let proposed = self
                 .node

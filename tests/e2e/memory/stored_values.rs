@@ -1,6 +1,8 @@
 //! Short requests of many clients that each load large stored values. The values compress well, so the disk slows
 //! nothing down.
 
+use prost::Message;
+use quorate_kit::raw::{Raw, Windows, frame};
 use quorate_kit::rpc::LIMIT;
 use quorate_kit::{Rpc, requires};
 use quorate_types::proto::etcdserverpb::request_op::Request;
@@ -11,7 +13,7 @@ use tonic::Code;
 
 use super::Limited;
 use crate::concurrency::alone;
-use crate::support::{self, DELETE, PUT, TXN, TestNode, WATCH, get, prefix, put_at};
+use crate::support::{self, DELETE, PUT, RANGE, TXN, TestNode, WATCH, get, prefix, put_at};
 
 fn start(limited: &Limited) -> TestNode {
     support::start_with(|mut config| {
@@ -154,4 +156,23 @@ async fn requests_that_load_large_values_wait_or_are_refused() {
         puts.join_all().await;
     }
     limited.check(&mut own.node);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_do_not_read_a_large_value_fail_no_other_get() {
+    let own = support::start_with(|config| config.flag("--memory-limit=67108864"));
+    let rpc = own.node.rpc();
+    put_at(&rpc, "large", vec![0; 1_000_000]).await;
+    let mut stalled = Vec::new();
+    for _ in 0..12 {
+        let windows = Windows {
+            stream: 20_000,
+            connection: 65_535,
+        };
+        let mut raw = Raw::connect(own.node.address(), windows).await.unwrap();
+        let request = frame(&pb::RangeRequest::single("large").encode_to_vec());
+        let (response, stream) = raw.start(RANGE, request, true).await.unwrap();
+        stalled.push((raw, stream, response.await.unwrap()));
+    }
+    assert_eq!(get(&rpc, "large").await.unwrap().kvs.len(), 1);
 }

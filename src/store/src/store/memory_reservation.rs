@@ -18,13 +18,13 @@ pub struct ReservedMemory {
 pub struct Reservation {
     reserved: Arc<ReservedMemory>,
     demand: MemoryDemand,
-    guard: Option<Box<dyn Any + Send + Sync>>,
+    guards: Vec<Box<dyn Any + Send + Sync>>,
 }
 
 impl Reservation {
     /// Keeps the caller's guard for as long as the reservation, which may be longer than the caller waits.
     pub fn hold(&mut self, guard: Box<dyn Any + Send + Sync>) {
-        self.guard = Some(guard);
+        self.guards.push(guard);
     }
 }
 
@@ -39,7 +39,7 @@ impl ReservedMemory {
         let reservation = Reservation {
             reserved,
             demand,
-            guard: None,
+            guards: Vec::new(),
         };
         (reservation, sum)
     }

@@ -12,6 +12,8 @@ use quorate_store::RangeResult;
 use quorate_types::Status;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Responses up to this size are assembled at once; larger ones are sent in pieces. The limit leaves 1024 bytes for
 /// everything around the pairs, so that a response that holds a View is always assembled at once.
@@ -30,13 +32,17 @@ const UNRESERVED_BYTES_MAX: usize = PIECE_SIZE.ahead_bytes_max;
 /// It reserves at most this much, because a value may be longer than the whole budget.
 const RESERVED_BYTES_MAX: usize = 4 << 20;
 
+/// That reservation ends after this time, or a few slow clients would keep all others waiting.
+const RESERVED_TIME_MAX: Duration = Duration::from_millis(500);
+
 /// A message under construction: finished bytes, and ranges whose pairs are read later.
 pub struct ChunkedResponse {
     parts: VecDeque<Part>,
     len: usize,
     readers: Arc<Readers>,
     held: Option<Reserved>,
-    piece_memory: Option<Reserved>,
+    /// The task that holds the memory of a large piece.
+    piece_memory: Option<AbortOnDropHandle<()>>,
 }
 
 enum Part {
@@ -80,7 +86,12 @@ impl ChunkedResponse {
             // The first piece stands for all, because a body that has begun can no longer end with a clear refusal.
             let piece_bytes = self.first_piece_len();
             if piece_bytes > UNRESERVED_BYTES_MAX {
-                self.piece_memory = Some(memory.reserve(piece_bytes.min(RESERVED_BYTES_MAX)).await?);
+                let reserved = memory.reserve(piece_bytes.min(RESERVED_BYTES_MAX)).await?;
+                let holding = tokio::spawn(async move {
+                    tokio::time::sleep(RESERVED_TIME_MAX).await;
+                    drop(reserved);
+                });
+                self.piece_memory = Some(AbortOnDropHandle::new(holding));
             }
             return Ok(Reply::Body(Box::new(self)));
         }
