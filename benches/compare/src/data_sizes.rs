@@ -49,9 +49,9 @@ pub struct DataSizes {
 }
 
 impl DataSizes {
-    /// Room for the objects, their history and the log.
+    /// Room for the objects, their history and the log, and for a snapshot that etcd receives beside them.
     pub fn volume_bytes(&self) -> u64 {
-        (2 << 30) + self.nodes * (2 << 20)
+        (2 << 30) + self.nodes * (4 << 20)
     }
 }
 
