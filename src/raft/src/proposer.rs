@@ -361,7 +361,10 @@ mod tests {
         let proposer = proposer(LogSpace::unlimited());
         let memory = Arc::<ReservedMemory>::default();
         let reserved = || memory.reserve(MemoryDemand::default()).1.growth;
-        let (reservation, _) = memory.reserve(MemoryDemand { growth: 7, deletion: 0 });
+        let (reservation, _) = memory.reserve(MemoryDemand {
+            growth: 7,
+            ..MemoryDemand::default()
+        });
         let caller = proposer.propose_for(&Principal::Unnamed, &put(1), Some(reservation), || false);
         let sequence = proposer.next_batch().unwrap();
         drop(caller);

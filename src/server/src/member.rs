@@ -101,8 +101,6 @@ pub struct Member {
     pub memory: Budget,
     /// Memory for writes between their arrival and their response.
     writes: Budget,
-    /// See [`Plan::loaded_values`].
-    loaded_bytes_max: usize,
     /// Memory for the keepalives that wait on streams with many leases, in bytes.
     pub keepalive_bytes: Semaphore,
     pub readers: Arc<Readers>,
@@ -168,7 +166,6 @@ impl Member {
             backup_time_ms: AtomicI64::new(0),
             memory: Budget::new(plan.responses),
             writes: Budget::new(plan.writes),
-            loaded_bytes_max: plan.loaded_values,
             keepalive_bytes: Semaphore::new(KEEPALIVE_BYTES),
             readers: Arc::new(readers),
             large_reads,
@@ -237,8 +234,8 @@ impl Member {
             Some(share) => share,
             None => waiting(Step::Limit, Box::pin(self.wait_for_share(principal, command))).await?,
         };
-        let loaded_bytes = self.check_loaded_bytes(command)?;
         let mut reservation = self.reserve_state(command).await?;
+        let loaded_bytes = reservation.loaded_bytes();
         if !share.is_empty() {
             reservation.hold(Box::new(share));
         }
@@ -293,21 +290,6 @@ impl Member {
             }
         };
         Err(error.into())
-    }
-
-    /// Refuses a command that would load too many stored values. Once it is committed, it could kill each member at every
-    /// start.
-    fn check_loaded_bytes(&self, command: &Command) -> Result<usize, Status> {
-        let bytes = self.store.loaded_bytes(command);
-        if bytes <= self.loaded_bytes_max {
-            return Ok(bytes);
-        }
-        let message = format!(
-            "etcdserver: prev_kv or ignore_value needs {bytes} bytes of stored values, and this member has memory for {}; \
-             change fewer keys at once, or raise its memory limit",
-            self.loaded_bytes_max
-        );
-        Err(Status::new(quorate_types::Code::ResourceExhausted, message))
     }
 
     /// Reserves the memory that the state needs for a command.

@@ -7,7 +7,6 @@ mod defragment;
 mod feed;
 mod history;
 mod limits;
-mod loaded_values;
 mod memory_demand;
 mod memory_reservation;
 mod open;

@@ -26,6 +26,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub struct MemoryQuota {
     state_bytes: usize,
     v2_bytes: usize,
+    /// See [`Plan::loaded_values`].
+    loaded_bytes: usize,
     reserved: Arc<ReservedMemory>,
     refusals: AtomicU64,
     warned: Mutex<Option<Instant>>,
@@ -37,6 +39,7 @@ pub enum Full {
     State,
     V2Keys,
     Deletion,
+    LoadedValues,
 }
 
 impl MemoryQuota {
@@ -44,6 +47,7 @@ impl MemoryQuota {
         Self {
             state_bytes: plan.state,
             v2_bytes: plan.v2_keys,
+            loaded_bytes: plan.loaded_values,
             reserved: Arc::default(),
             refusals: AtomicU64::new(0),
             warned: Mutex::default(),
@@ -65,7 +69,8 @@ impl MemoryQuota {
 
     pub fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation, Full> {
         let rough = store.demand_max(command);
-        if rough.growth + rough.deletion <= ROUGH_BYTES
+        if rough.loaded == 0
+            && rough.growth + rough.deletion <= ROUGH_BYTES
             && let Ok(reservation) = self.take(store, command, rough)
         {
             return Ok(reservation);
@@ -74,6 +79,9 @@ impl MemoryQuota {
     }
 
     fn take(&self, store: &Store, command: &Command, demand: MemoryDemand) -> Result<Reservation, Full> {
+        if demand.loaded > self.loaded_bytes {
+            return Err(Full::LoadedValues);
+        }
         // In this order, a command that is applied meanwhile may count twice, but is never missed.
         let (reservation, reserved) = self.reserved.reserve(demand);
         let growing = reserved.growth;
@@ -96,7 +104,10 @@ impl MemoryQuota {
 
     pub fn refuse(&self, store: &Store, full: Full) -> Status {
         self.refusals.fetch_add(1, Ordering::Relaxed);
-        self.warn(store);
+        // The warning's advice would not help this request.
+        if !matches!(full, Full::LoadedValues) {
+            self.warn(store);
+        }
         let used = store.footprint();
         match full {
             // etcd's clients recognise this error by its exact text.
@@ -118,6 +129,14 @@ impl MemoryQuota {
                 Code::ResourceExhausted,
                 "etcdserver: not enough memory to delete these keys at once; delete smaller ranges and \
                  compact between them, or raise the member's memory limit",
+            ),
+            Full::LoadedValues => Status::new(
+                Code::ResourceExhausted,
+                format!(
+                    "etcdserver: prev_kv or ignore_value needs more than {} bytes of stored values; change fewer \
+                     keys at once, or raise the member's memory limit",
+                    self.loaded_bytes
+                ),
             ),
         }
     }

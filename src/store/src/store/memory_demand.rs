@@ -30,6 +30,18 @@ pub struct MemoryDemand {
     pub growth: usize,
     /// The memory that the deletion of v3 keys needs until it is committed.
     pub deletion: usize,
+    /// The stored values that apply loads, to keep them with `ignore_value` or to return them with `prev_kv`. Ranges in a
+    /// transaction don't count, because each update of Kubernetes has one, and would have to wait for the lock of the index.
+    pub loaded: usize,
+}
+
+/// How an estimate learns what a command finds in the store.
+#[derive(Clone, Copy)]
+enum Lookup {
+    /// It assumes the worst.
+    None,
+    /// It visits the keys of each deletion until they need more than this.
+    UpTo(usize),
 }
 
 impl Store {
@@ -52,32 +64,22 @@ impl Store {
 
     /// An upper bound of [`Store::demand`] that looks at no key.
     pub fn demand_max(&self, command: &Command) -> MemoryDemand {
-        let all_keys = || self.footprint().index * DELETION_BYTES.div_ceil(RECORD_BYTES);
         match command {
             Command::V2Write(write) => growth(v2::footprint::growth_max(write)),
-            _ => self.demand_with(command, &|delete| {
-                if delete.range_end.is_empty() {
-                    DELETION_BYTES + delete.key.len()
-                } else {
-                    all_keys()
-                }
-            }),
+            _ => self.demand_with(command, Lookup::None),
         }
     }
 
     /// The demand in the current state. Visits the keys that the command deletes, until they need more than `enough`.
     pub fn demand(&self, command: &Command, enough: usize) -> MemoryDemand {
-        self.demand_with(command, &|delete| self.deletion(delete, enough))
+        self.demand_with(command, Lookup::UpTo(enough))
     }
 
-    fn demand_with(&self, command: &Command, deletion: Deletion<'_>) -> MemoryDemand {
+    fn demand_with(&self, command: &Command, lookup: Lookup) -> MemoryDemand {
         match command {
-            Command::Put(put) => of_put(put),
-            Command::DeleteRange(delete) => MemoryDemand {
-                growth: 0,
-                deletion: deletion(delete),
-            },
-            Command::Txn(txn) => of_txn(txn, deletion),
+            Command::Put(put) => self.demand_of_put(put, lookup),
+            Command::DeleteRange(delete) => self.demand_of_delete(delete, lookup),
+            Command::Txn(txn) => self.demand_of_txn(txn, lookup),
             Command::LeaseGrant(_) => growth(LEASE_BYTES),
             Command::V2Write(write) => growth(self.v2(|tree| tree.growth(write))),
             Command::AuthWrite(write) => {
@@ -103,65 +105,92 @@ impl Store {
         }
     }
 
-    fn deletion(&self, delete: &DeleteRangeRequest, enough: usize) -> usize {
+    fn demand_of_put(&self, put: &PutRequest, lookup: Lookup) -> MemoryDemand {
+        let loaded = match lookup {
+            _ if !put.prev_kv && !put.ignore_value => 0,
+            Lookup::None => usize::MAX,
+            Lookup::UpTo(_) => self.newest(&put.key).map_or(0, |old| old.value_len as usize),
+        };
+        let attachment = if put.lease == 0 { 0 } else { attachment_bytes(&put.key) };
+        MemoryDemand {
+            // A long key is also the bound of its leaf.
+            growth: VERSION_BYTES + 2 * put.key.len() + attachment,
+            deletion: 0,
+            loaded,
+        }
+    }
+
+    fn demand_of_delete(&self, delete: &DeleteRangeRequest, lookup: Lookup) -> MemoryDemand {
+        if let Lookup::UpTo(enough) = lookup {
+            return self.visit_deleted_keys(delete, enough);
+        }
+        let deletion = if delete.range_end.is_empty() {
+            DELETION_BYTES + delete.key.len()
+        } else {
+            self.footprint().index * DELETION_BYTES.div_ceil(RECORD_BYTES)
+        };
+        MemoryDemand {
+            growth: 0,
+            deletion,
+            loaded: if delete.prev_kv { usize::MAX } else { 0 },
+        }
+    }
+
+    fn visit_deleted_keys(&self, delete: &DeleteRangeRequest, enough: usize) -> MemoryDemand {
         let range = KeyRange::new(delete.key.clone(), delete.range_end.clone());
         let shared = self.shared();
-        let mut bytes = 0;
+        let mut demand = MemoryDemand::default();
         let mut attached = 0;
         let mut next = Some(Resume::Start);
-        while let Some(from) = next.filter(|_| bytes <= enough) {
-            next = shared
-                .mvcc
-                .read()
-                .index
-                .scan(&range, &from, i64::MAX, SLICE_KEYS, |key, version| {
-                    bytes += DELETION_BYTES + key.len();
-                    // A key with a lease has paid for most of its deletion.
-                    if version.lease != 0 {
-                        bytes -= reserved_bytes(key, attached);
-                        attached += 1;
-                    }
-                    true
-                });
+        while let Some(from) = next.filter(|_| demand.deletion <= enough) {
+            let mvcc = shared.mvcc.read();
+            next = mvcc.index.scan(&range, &from, i64::MAX, SLICE_KEYS, |key, version| {
+                demand.deletion += DELETION_BYTES + key.len();
+                // A key with a lease has paid for most of its deletion.
+                if version.lease != 0 {
+                    demand.deletion -= reserved_bytes(key, attached);
+                    attached += 1;
+                }
+                if delete.prev_kv {
+                    demand.loaded += version.value_len as usize;
+                }
+                true
+            });
         }
-        bytes
+        demand
+    }
+
+    fn demand_of_txn(&self, txn: &TxnRequest, lookup: Lookup) -> MemoryDemand {
+        let success = self.demand_of_branch(&txn.success, lookup);
+        let failure = self.demand_of_branch(&txn.failure, lookup);
+        success.combine(failure, usize::max)
+    }
+
+    fn demand_of_branch(&self, ops: &[RequestOp], lookup: Lookup) -> MemoryDemand {
+        let of_op = |op: &RequestOp| match &op.request {
+            Some(Request::RequestPut(put)) => self.demand_of_put(put, lookup),
+            Some(Request::RequestDeleteRange(delete)) => self.demand_of_delete(delete, lookup),
+            Some(Request::RequestTxn(nested)) => self.demand_of_txn(nested, lookup),
+            Some(Request::RequestRange(_)) | None => MemoryDemand::default(),
+        };
+        let add = |sum: MemoryDemand, demand| sum.combine(demand, usize::saturating_add);
+        ops.iter().map(of_op).fold(MemoryDemand::default(), add)
     }
 }
 
-type Deletion<'a> = &'a dyn Fn(&DeleteRangeRequest) -> usize;
+impl MemoryDemand {
+    fn combine(self, other: Self, both: impl Fn(usize, usize) -> usize) -> Self {
+        Self {
+            growth: both(self.growth, other.growth),
+            deletion: both(self.deletion, other.deletion),
+            loaded: both(self.loaded, other.loaded),
+        }
+    }
+}
 
 fn growth(growth: usize) -> MemoryDemand {
-    MemoryDemand { growth, deletion: 0 }
-}
-
-fn of_put(put: &PutRequest) -> MemoryDemand {
-    let attachment = if put.lease == 0 { 0 } else { attachment_bytes(&put.key) };
-    // A long key is also the bound of its leaf.
-    growth(VERSION_BYTES + 2 * put.key.len() + attachment)
-}
-
-fn of_txn(txn: &TxnRequest, deletion: Deletion<'_>) -> MemoryDemand {
-    let success = of_branch(&txn.success, deletion);
-    let failure = of_branch(&txn.failure, deletion);
     MemoryDemand {
-        growth: success.growth.max(failure.growth),
-        deletion: success.deletion.max(failure.deletion),
+        growth,
+        ..MemoryDemand::default()
     }
-}
-
-fn of_branch(ops: &[RequestOp], deletion: Deletion<'_>) -> MemoryDemand {
-    let mut sum = MemoryDemand::default();
-    for request in ops.iter().filter_map(|op| op.request.as_ref()) {
-        match request {
-            Request::RequestPut(put) => sum.growth += of_put(put).growth,
-            Request::RequestDeleteRange(delete) => sum.deletion += deletion(delete),
-            Request::RequestTxn(txn) => {
-                let nested = of_txn(txn, deletion);
-                sum.growth += nested.growth;
-                sum.deletion += nested.deletion;
-            }
-            Request::RequestRange(_) => {}
-        }
-    }
-    sum
 }

@@ -22,6 +22,11 @@ pub struct Reservation {
 }
 
 impl Reservation {
+    /// See [`MemoryDemand::loaded`]. The caller limits their sum, because a write can wait for this memory.
+    pub fn loaded_bytes(&self) -> usize {
+        self.demand.loaded
+    }
+
     /// Keeps the caller's guard for as long as the reservation, which may be longer than the caller waits.
     pub fn hold(&mut self, guard: Box<dyn Any + Send + Sync>) {
         self.guards.push(guard);
@@ -29,11 +34,12 @@ impl Reservation {
 }
 
 impl ReservedMemory {
-    /// Also returns the new sum.
+    /// Also returns the demand, with the new sums of growth and deletion.
     pub fn reserve(self: &Arc<Self>, demand: MemoryDemand) -> (Reservation, MemoryDemand) {
         let sum = MemoryDemand {
             growth: self.growth.fetch_add(demand.growth, Ordering::AcqRel) + demand.growth,
             deletion: self.deletion.fetch_add(demand.deletion, Ordering::AcqRel) + demand.deletion,
+            loaded: demand.loaded,
         };
         let reserved = Arc::clone(self);
         let reservation = Reservation {
