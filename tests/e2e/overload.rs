@@ -602,8 +602,21 @@ async fn a_slow_reader_raises_no_alarm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frequent_compactions_do_not_hide_a_full_store() {
+    fill_beside_compactions(0, Duration::from_millis(10)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compactions_that_outrun_their_hashes_do_not_hide_a_full_store() {
+    fill_beside_compactions(500, Duration::from_millis(110)).await;
+}
+
+/// Zeros take little of the quota, but a hash reads all of them.
+async fn fill_beside_compactions(megabytes_of_zeros: usize, pause: Duration) {
     let own = start_with(|config| config.flag("--quota-backend-bytes=8388608"));
     let rpc = own.node.rpc();
+    for key in 0..megabytes_of_zeros {
+        put_at(&rpc, format!("zeros/{key}"), vec![0; 1_000_000]).await;
+    }
     let small = own.node.rpc();
     for key in 0..3000 {
         put_at(&small, format!("small/{key}"), "").await;
@@ -619,7 +632,7 @@ async fn frequent_compactions_do_not_hide_a_full_store() {
             let physical = false;
             let compaction = CompactionRequest { revision, physical };
             let _: CompactionResponse = small.unary(COMPACT, &compaction).await.unwrap();
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(pause).await;
         }
     });
     let mut puts = 0;

@@ -82,6 +82,10 @@ impl Member {
             if Instant::now() >= deadline || self.store.alarms().iter().any(is_nospace) {
                 return Err(Error::NoSpace.into());
             }
+            if is_over_quota {
+                // Otherwise the caller would wait for a backlog of hashes, which frequent compactions never let end.
+                self.store.skip_compaction_hashes();
+            }
             self.store.commit_soon();
             tokio::select! {
                 () = &mut catching_up, if !has_caught_up => has_caught_up = true,

@@ -276,6 +276,11 @@ impl Store {
         shared.compaction.has_work() || shared.backend.has_queued_removals()
     }
 
+    /// Lets the running compactions remove their rows without hashing them first, which reads the whole file.
+    pub fn skip_compaction_hashes(&self) {
+        self.root.current.load().hashes.cancel();
+    }
+
     /// Like [`Store::flush`], without waiting.
     pub fn commit_soon(&self) {
         self.root.current.load().backend.commit_soon();

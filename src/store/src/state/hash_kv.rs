@@ -3,7 +3,8 @@
 //! Members compact at the same revisions, but not at the same time. So each compaction hashes the data up to its
 //! revision before it removes anything, and the last ten of these hashes are kept. Members can then be compared long
 //! after the compaction. The hashes are only in memory. After a restart they are computed again for the compactions
-//! that the log replays. In a large store only some compactions hash, see [`is_due`].
+//! that the log replays. In a large store only some compactions hash, see [`is_due`]. A member whose writes wait for space
+//! cancels its hashes.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -62,6 +63,8 @@ struct State {
     known: VecDeque<Known>,
     /// Computed in order. A hash that needs another slice goes back to the front.
     scheduled: VecDeque<Hashing>,
+    /// The hash of the running slice does not go back.
+    is_cancelled: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -126,6 +129,13 @@ impl Hashes {
             // compaction.
             state.scheduled.pop_front();
         }
+    }
+
+    /// Gives up the hashes that are not complete, and so releases the rows that they protect.
+    pub fn cancel(&self) {
+        let mut state = self.0.lock();
+        state.scheduled.clear();
+        state.is_cancelled = true;
     }
 
     fn get(&self, revision: i64) -> Option<Known> {
@@ -195,10 +205,16 @@ impl Shared {
             let Some(hashing) = state.scheduled.pop_front() else {
                 return false;
             };
+            state.is_cancelled = false;
             hashing
         };
         match hashing.step(self) {
-            Ok(true) => self.hashes.0.lock().scheduled.push_front(hashing),
+            Ok(true) => {
+                let mut state = self.hashes.0.lock();
+                if !state.is_cancelled {
+                    state.scheduled.push_front(hashing);
+                }
+            }
             Ok(false) => {
                 let mut state = self.hashes.0.lock();
                 state.known.push_back(Known {
