@@ -78,8 +78,8 @@ pub struct Options {
     /// [`STREAM_SHARE_BYTES`], until slow streams have given up their queued events ([`Hub::tick_slow`]). An event that
     /// is queued on several streams counts for each, although it is in memory once.
     pub outboxes_bytes_max: usize,
-    /// Memory of the large events that all streams have queued or are sending. Beyond it, further large events and the
-    /// watchers that are behind wait. An event that several streams share counts once.
+    /// Memory of the large events that all streams have queued or are sending. Beyond it, further large events
+    /// wait. An event that several streams share counts once.
     pub large_bytes_max: usize,
     /// How many responses one stream may have queued. Queued events of one watcher share a response, so this also
     /// limits how many watchers of a stream can have queued events.

@@ -59,6 +59,8 @@ pub(super) struct Dispatcher {
     recent: RecentBatches,
     /// Watchers in state `Queued`.
     queued: Unsynced,
+    /// Watchers in state `Queued` that wait for memory, because their next transaction is large.
+    blocked: Unsynced,
     /// Watchers in state `Queued` whose read of history failed. A ticket may belong to a watcher that has changed its
     /// state since.
     retries: Vec<Ticket>,
@@ -148,6 +150,7 @@ impl Dispatcher {
             index: Index::default(),
             recent,
             queued: Unsynced::default(),
+            blocked: Unsynced::default(),
             retries: Vec::new(),
             prev_retries: Vec::new(),
             overflowed: Vec::new(),
@@ -202,6 +205,7 @@ impl Dispatcher {
                 self.touch(stream);
             }
         }
+        self.serve_blocked();
         self.serve_queued();
         self.cancel_overflowed();
         self.shared.counters.behind.store(self.behind, Ordering::Relaxed);
@@ -215,7 +219,7 @@ impl Dispatcher {
                 }
             }
         }
-        self.queued.has_more() && !self.shared.is_short_of_memory()
+        self.queued.has_more()
     }
 
     pub(super) fn wait(&self, at_most: Option<Duration>) -> WakeReason {
@@ -294,7 +298,10 @@ impl Dispatcher {
             return Ok(());
         };
         if !self.shared.admit(chunk, watcher.with_prev) {
-            return Err(Blocked::ByMemory);
+            if chunk.revisions == 1 {
+                return Err(Blocked::ByMemory);
+            }
+            return self.deliver_each(at, &Chunk::split(&chunk.changes, 1), header);
         }
         let delivered = stream.outbox.deliver(Delivery {
             watch_id: watcher.id,
@@ -373,7 +380,7 @@ impl Dispatcher {
     fn hold_back(&mut self, at: WatcherIndex, blocked: Blocked) {
         match blocked {
             Blocked::ByStream => self.park(at),
-            Blocked::ByMemory => self.queue(at),
+            Blocked::ByMemory => self.wait_for_memory(at),
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! An empty outbox accepts events of any size, because a transaction can't be split. Many streams could so take any
 //! amount of memory. Therefore a large chunk is charged here when it is first queued, once for all streams that share it.
-//! The charge lasts until the last of them has sent it. While the limit is reached, the dispatcher queues no large chunk
-//! and reads no history.
+//! The charge lasts until the last of them has sent it. While the limit is reached, the dispatcher delivers a large chunk
+//! one transaction at a time. So only the watchers whose next transaction is itself large wait for memory.
 //!
 //! A response that a client does not read can't be taken back. Its charge expires after two calls of
 //! [`Hub::tick_slow`](super::Hub::tick_slow), because it would otherwise stop the watchers of all other clients.
@@ -32,8 +32,8 @@ impl Shared {
 
     /// Charges the chunk unless it is small or charged. False if it has to wait for [`Request::MemoryFreed`].
     ///
-    /// The last chunk may exceed the limit by any amount. So a chunk is refused only while no history is read, and its
-    /// watchers don't read it over and over.
+    /// The last chunk may exceed the limit by any amount. So a chunk is refused only while the waiting watchers are not
+    /// served, and they don't read it over and over.
     pub(super) fn admit(self: &Arc<Self>, chunk: &Chunk, with_prev: bool) -> bool {
         let bytes = chunk.bytes(with_prev);
         let small_bytes = STREAM_SHARE_BYTES.min(self.options.large_bytes_max / SMALL_CHUNKS);

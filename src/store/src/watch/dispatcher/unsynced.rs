@@ -9,7 +9,7 @@
 use super::super::catch_up::{Job, Reply, SWEEP_REVISIONS, Scope, Slice};
 use super::super::history::HistoryError;
 use super::super::inbox::StreamId;
-use super::super::index::GroupId;
+use super::super::index::{GroupId, WatcherIndex};
 use super::super::outbox::QueuePosition;
 use super::super::payload::{Chunk, peek_prevs};
 use super::super::slots::Ticket;
@@ -126,35 +126,67 @@ impl Unsynced {
 impl Dispatcher {
     /// Queues a watcher in state `Queued` under the revision that it needs next.
     pub(super) fn enqueue(&mut self, ticket: Ticket) {
-        let Some(watcher) = self.watchers.redeem(ticket) else {
-            return;
-        };
+        if let Some((next, cohort)) = self.place_in_queue(ticket) {
+            self.queued.push(next, cohort, ticket);
+        }
+    }
+
+    pub(super) fn wait_for_memory(&mut self, at: WatcherIndex) {
+        self.set_state(at, State::Queued);
+        let ticket = self.watchers.ticket(at);
+        if let Some((next, cohort)) = self.place_in_queue(ticket) {
+            self.blocked.push(next, cohort, ticket);
+        }
+    }
+
+    fn place_in_queue(&mut self, ticket: Ticket) -> Option<(Revision, Cohort)> {
+        let watcher = self.watchers.redeem(ticket)?;
         let group = watcher.membership.group;
-        let Some(single) = self.index.group(group).map(|group| group.range.is_single()) else {
-            return;
-        };
         let cohort = Cohort {
-            single,
+            single: self.index.group(group)?.range.is_single(),
             group,
             with_prev: watcher.with_prev,
         };
-        if watcher.state == State::Queued {
-            self.queued.push(watcher.next, cohort, ticket);
-        }
+        (watcher.state == State::Queued).then_some((watcher.next, cohort))
     }
 
     #[cfg(test)]
     pub(in super::super) fn waiting(&self) -> usize {
-        self.queued.len() + self.retries.len()
+        self.queued.len() + self.blocked.len() + self.retries.len()
+    }
+
+    /// Gives the watchers that wait for memory one slice each, in turn.
+    pub(super) fn serve_blocked(&mut self) {
+        while self.jobs_in_flight < JOBS_MAX
+            && !self.shared.is_short_of_memory()
+            && let Some(next) = self.blocked.queue.pop_front()
+        {
+            let Some((cohort, tickets)) = self.blocked.pop_cohort(next) else {
+                self.blocked.lines.remove(&next);
+                continue;
+            };
+            self.blocked.queue.push_back(next); // the rest of the line, after the other lines
+            if self.needs_history(next) {
+                self.send_to_history(cohort, next, tickets);
+                continue;
+            }
+            let members = self.claim_ready(tickets, next);
+            if !members.is_empty() {
+                self.serve_from_recent(cohort, next, members);
+            }
+        }
+    }
+
+    fn needs_history(&self, next: Revision) -> bool {
+        !self.recent.has(next) && next <= self.dispatched
     }
 
     pub(super) fn serve_queued(&mut self) {
         let mut budget = RECENT_PER_TURN;
         while budget > 0
-            && !self.shared.is_short_of_memory()
             && let Some(next) = self.queued.queue.front().copied()
         {
-            if !self.recent.has(next) && next <= self.dispatched {
+            if self.needs_history(next) {
                 self.queued.queue.pop_front();
                 self.queued.for_history.push_back(next);
             } else if let Some((cohort, tickets)) = self.queued.pop_cohort(next) {
@@ -167,9 +199,6 @@ impl Dispatcher {
                 self.queued.queue.pop_front();
                 self.queued.lines.remove(&next);
             }
-        }
-        if self.shared.is_short_of_memory() {
-            return;
         }
         while self.jobs_in_flight < JOBS_MAX
             && let Some(lines) = self.queued.take_for_sweep()
@@ -259,6 +288,11 @@ impl Dispatcher {
             Scope::Range(_) => options.response_bytes,
             Scope::Sweep(_) => options.sweep_bytes,
         };
+        let loaded_bytes_max = if self.shared.is_short_of_memory() {
+            0
+        } else {
+            options.transaction_bytes_max.min(options.large_bytes_max)
+        };
         self.jobs_in_flight += 1;
         self.shared.jobs.push(Job {
             members,
@@ -266,7 +300,7 @@ impl Dispatcher {
             from,
             with_prev,
             bytes_max,
-            loaded_bytes_max: options.transaction_bytes_max.min(options.large_bytes_max),
+            loaded_bytes_max,
         });
     }
 
@@ -275,7 +309,7 @@ impl Dispatcher {
             let bytes_max = self.shared.options.response_bytes;
             self.recent.read(&group.range, from, bytes_max)
         });
-        // `serve_queued` has checked that recent batches reach back to `from`, and the members keep their group alive.
+        // The caller has checked that recent batches reach back to `from`, and the members keep their group alive.
         debug_assert!(read.is_some());
         let Some((changes, through)) = read else {
             return self.retry_later(members);

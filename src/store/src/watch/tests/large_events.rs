@@ -71,3 +71,21 @@ fn streams_that_share_an_event_wait_for_nothing() {
     assert_eq!(world.hub.stats().behind, 0);
     assert!(streams.iter_mut().all(|stream| stream.try_next().is_some()));
 }
+
+#[test]
+fn a_watcher_of_small_values_catches_up_while_others_wait_for_memory() {
+    let mut world = small_world();
+    let written = Vec::from_iter((0..500).map(|_| world.put("small", "value")));
+    let (deleted, [mut stalled, mut blocked]) = delete_both(&mut world);
+    let mut resumed = world.hub.stream();
+    world.create(&mut resumed, watch("small", "", written[0]));
+    assert_eq!(revisions(&world.drain(&mut resumed)).concat(), written);
+
+    assert_eq!(world.drain(&mut blocked), []);
+    let reads = world.past.reads();
+    world.put("small", "value");
+    world.stepper.settle();
+    assert_eq!(world.past.reads(), reads, "a watcher that waits reads nothing");
+    assert_eq!(revisions(&world.drain(&mut stalled)), [[deleted]]);
+    assert_eq!(revisions(&world.drain(&mut blocked)), [[deleted]]);
+}
