@@ -12,6 +12,9 @@ use quorate_types::proto::etcdserverpb::{PutRequest, TxnRequest, TxnResponse};
 use crate::bench::{Bench, Revisions};
 
 const LOADERS: usize = 8;
+/// After so many transactions, the loaders wait for the slowest member. A follower of etcd that falls far behind is sent
+/// the same entries over and over, and never catches up.
+const TXNS_PER_ROUND: u64 = 512;
 pub const TXN_PUTS_MAX: u64 = 64;
 pub const TXN_BYTES_MAX: u64 = 1 << 20;
 
@@ -40,15 +43,19 @@ pub async fn run(
         next: AtomicU64::new(0),
         revisions: (0..count).map(|_| AtomicI64::new(0)).collect(),
     });
-    let loaders = (0..LOADERS).map(|client| Loader {
-        caller: pool.caller(client),
-        job: Arc::clone(&job),
-    });
-    let loading = drive(loaders.collect(), Limit::Ops(u64::MAX));
-    loading.await.context("load keys")?;
-    // A member may be minutes behind with its apply.
-    for at in 0..bench.cluster.nodes().len() {
-        bench.cluster.node_mut(at).wait_until_serving(None).await?;
+    let puts_per_round = TXNS_PER_ROUND * puts_per_txn;
+    for first in (0..count).step_by(puts_per_round as usize) {
+        job.next.store(first, Ordering::Relaxed);
+        let loaders = (0..LOADERS).map(|client| Loader {
+            caller: pool.caller(client),
+            job: Arc::clone(&job),
+            end: count.min(first + puts_per_round),
+        });
+        let loading = drive(loaders.collect(), Limit::Ops(u64::MAX));
+        loading.await.context("load keys")?;
+        for at in 0..bench.cluster.nodes().len() {
+            bench.cluster.node_mut(at).wait_until_serving(None).await?;
+        }
     }
     Ok(Arc::clone(&job.revisions))
 }
@@ -63,6 +70,8 @@ struct Job {
 struct Loader {
     caller: Caller,
     job: Arc<Job>,
+    /// The first put of the next round.
+    end: u64,
 }
 
 impl Loader {
@@ -87,7 +96,7 @@ impl Worker for Loader {
     async fn step(&mut self) -> anyhow::Result<Step> {
         let job = Arc::clone(&self.job);
         let first = job.next.fetch_add(job.puts_per_txn, Ordering::Relaxed);
-        let numbers = first..(first + job.puts_per_txn).min(job.revisions.len() as u64);
+        let numbers = first..(first + job.puts_per_txn).min(self.end);
         if numbers.is_empty() {
             return Ok(Step::Exhausted);
         }

@@ -21,6 +21,9 @@ const EVENTS_PER_LEASE: u64 = 1_000;
 /// Longer than any run, because the scenarios revoke the leases themselves.
 const LEASE_TTL_SECS: i64 = 24 * 3_600;
 const PUTS_PER_TXN: u64 = 40;
+/// Each member of etcd keeps its last 5,000 log entries in memory. With larger ones, three members would leave none for
+/// the page cache.
+const PODS_PER_REPLICATED_TXN: u64 = 8;
 
 fn lease_of(event: u64) -> i64 {
     (event / EVENTS_PER_LEASE + 1) as i64
@@ -55,5 +58,10 @@ async fn load(bench: &mut Bench<'_>, kind: Kind, count: u64) -> anyhow::Result<R
         let lease = if kind == Kind::Event { lease_of(number) } else { 0 };
         PutRequest::new(kind.key(number), objects.get(kind, number), lease)
     };
-    bulk_load::run(bench, count, PUTS_PER_TXN, put).await
+    let is_replicated = bench.cluster.nodes().len() > 1;
+    let puts_per_txn = match kind {
+        Kind::Pod if is_replicated => PODS_PER_REPLICATED_TXN,
+        _ => PUTS_PER_TXN,
+    };
+    bulk_load::run(bench, count, puts_per_txn, put).await
 }

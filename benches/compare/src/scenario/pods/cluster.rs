@@ -234,20 +234,25 @@ async fn replace(bench: &mut Bench<'_>, member: usize) -> anyhow::Result<()> {
 }
 
 fn latencies(written: &[Sample], delivered: &[Sample], [restart, replacement]: &[Range<Duration>; 2]) -> Metrics {
-    let quantile = |samples: &[Sample], span: &Range<Duration>, fraction| {
-        let all = Vec::from_iter(samples.iter().copied().filter(|sample| span.contains(&sample.at)));
-        let elapsed = span.end - span.start;
+    let quantile = |samples: &[Sample], counts: &dyn Fn(&Duration) -> bool, fraction| {
+        let all = Vec::from_iter(samples.iter().copied().filter(|sample| counts(&sample.at)));
+        let elapsed = Duration::ZERO;
         millis(Samples { all, elapsed }.quantiles([fraction])[0])
     };
-    let whole = &(Duration::ZERO..Duration::MAX);
+    let whole = &|_: &Duration| true;
+    let in_restart = &|at: &Duration| restart.contains(at);
+    let in_replacement = &|at: &Duration| replacement.contains(at);
+    let otherwise = &|at: &Duration| !in_restart(at) && !in_replacement(at);
     vec![
         ("writes: p50, ms", quantile(written, whole, 0.5)),
         ("… p99, ms", quantile(written, whole, 0.99)),
         ("… slowest, ms", quantile(written, whole, 1.0)),
         ("watch events: p99, ms", quantile(delivered, whole, 0.99)),
         ("cold restart and list, s", (restart.end - restart.start).as_secs_f64()),
-        ("… p99 of writes meanwhile, ms", quantile(written, restart, 0.99)),
+        ("… p99 of writes meanwhile, ms", quantile(written, in_restart, 0.99)),
         ("replacement, s", (replacement.end - replacement.start).as_secs_f64()),
-        ("… p99 of writes then, ms", quantile(written, replacement, 0.99)),
+        ("… p99 of writes then, ms", quantile(written, in_replacement, 0.99)),
+        ("outside of both: p99 of writes, ms", quantile(written, otherwise, 0.99)),
+        ("… p99 of watch events, ms", quantile(delivered, otherwise, 0.99)),
     ]
 }
