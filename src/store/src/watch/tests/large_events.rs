@@ -78,8 +78,8 @@ fn a_watcher_of_small_values_catches_up_while_others_wait_for_memory() {
     let written = Vec::from_iter((0..500).map(|_| world.put("small", "value")));
     let (deleted, [mut stalled, mut blocked]) = delete_both(&mut world);
     let mut resumed = world.hub.stream();
-    world.create(&mut resumed, watch("small", "", written[0]));
-    assert_eq!(revisions(&world.drain(&mut resumed)).concat(), written);
+    let responses = world.create(&mut resumed, watch("small", "", written[0]));
+    assert_eq!(revisions(&responses).concat(), written);
 
     assert_eq!(world.drain(&mut blocked), []);
     let reads = world.past.reads();
