@@ -15,8 +15,10 @@ use quorate_types::proto::etcdserverpb::{
 };
 use tonic::{Code, Status};
 
+use super::snapshots::write_until_purged;
 use super::{members, millis, move_to, others, query};
 use crate::concurrency;
+use crate::support::metric;
 
 const PASSED: &str = "initial corruption checking passed; no corruption";
 
@@ -177,6 +179,31 @@ fn a_compaction_finds_a_member_that_differs() {
     };
     let _: CompactionResponse = query(&cluster[leader].rpc(), "/etcdserverpb.KV/Compact", &compact).unwrap();
     is_found_and_repaired(&mut cluster, member);
+}
+
+#[test]
+fn a_member_that_lacks_the_hash_of_a_compaction_does_not_read_its_store_for_each_check() {
+    let _permit = concurrency::shared();
+    let options = members(1).flag("--compact-hash-check-time=100ms");
+    let mut cluster = options.flag("--snapshot-count=50").start();
+    let compact = CompactionRequest {
+        revision: write(&cluster, 0).unwrap().header.unwrap().revision,
+        physical: true,
+    };
+    let _: CompactionResponse = query(&cluster[0].rpc(), "/etcdserverpb.KV/Compact", &compact).unwrap();
+    // So the learner gets a snapshot, and never applies the compaction.
+    write_until_purged(&cluster, 0);
+    let learner = cluster.add_learner();
+    cluster.start_all();
+    cluster.wait_equal_with_learner(learner);
+    let hashes = || metric(&cluster[learner], "etcd_mvcc_hash_rev_duration_seconds_count");
+    let checks = || cluster[0].log().matches("finished compaction hash check").count();
+    let hashes_before = hashes();
+    let checks_before = checks();
+    wait::until("three checks", WAIT_TIMEOUT, || {
+        (checks() >= checks_before + 3).then_some(())
+    });
+    assert_eq!(hashes(), hashes_before);
 }
 
 /// The member with the wrong value takes the other branch of a transaction. So it has a revision that the others lack,

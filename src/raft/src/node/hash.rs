@@ -61,6 +61,11 @@ impl Shared {
         if self.quarantined.load(Ordering::Acquire) {
             return state(State::Failed);
         }
+        // After a restart or a snapshot, a new hash would read the whole file, and could not be compared with the leader's.
+        let is_remembered = || store.compaction_hashes().iter().any(|hash| hash.at.0 == revision);
+        if !now && revision <= store.compacted() && !is_remembered() {
+            return state(State::Compacted);
+        }
         // The blocking task owns the lock. It runs to its end even if the peer disconnects, and no second one may run
         // beside it.
         let work = move || {
