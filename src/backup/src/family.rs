@@ -178,11 +178,11 @@ impl Family {
         Some(format!("this lineage {lacks} of {}", self.describe(parent)))
     }
 
-    /// The multiple of `step` that takes a restored revision well past those of all other lineages. It is a multiple, so
-    /// that all members get the same one although a cluster keeps writing between their restores.
-    pub fn bump(&self, restored: &Catalog, revision: i64, step: u64) -> u64 {
-        let others = self.lineages.iter().filter(|other| other.name() != restored.name());
-        let highest = others.map(|other| other.end.revision).fold(revision, i64::max);
+    /// The multiple of `step` that takes a restored revision well past the end of each lineage, including its own. It is a
+    /// multiple, so that all members get the same one although a cluster keeps writing between their restores.
+    pub fn bump(&self, revision: i64, step: u64) -> u64 {
+        let ends = self.lineages.iter().map(|lineage| lineage.end.revision);
+        let highest = ends.fold(revision, i64::max);
         if step == 0 || planted!(ConstantBump) {
             return step;
         }

@@ -65,6 +65,27 @@ fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
 }
 
 #[test]
+fn a_restore_passes_the_revisions_that_an_inexact_import_has_skipped() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let other = start(&dir);
+    for _ in 0..10 {
+        Db::of(&other).put("team/key", "value", 0);
+    }
+    let before = write_and_back_up(&dir, &node, "before");
+    let import = format!(
+        "import --prefix=team/ --from={} --endpoints={}",
+        url(&other),
+        url(&node)
+    );
+    ok(&dir, &import);
+    let seen = write_and_back_up(&dir, &node, "after");
+    let restored = restore(&dir, &format!("--revision={before}"));
+    assert_eq!(state(&restored), "before");
+    assert!(Db::of(&restored).revision() > seen);
+}
+
+#[test]
 fn a_recovered_or_copied_cluster_continues_and_a_recreated_one_is_stopped() {
     let dir = TestDir::new();
     let mut node = start(&dir);

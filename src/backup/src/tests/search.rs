@@ -239,7 +239,7 @@ impl Search {
         let catalog = family.choose(target, None).unwrap();
         let mut disk = self.world.restore(catalog, target).expect("a reported moment restores");
         if self.below(3) > 0 {
-            disk.revision += family.bump(catalog, revision, BUMP) as i64;
+            disk.revision += family.bump(revision, BUMP) as i64;
             disk.compact();
             assert!(
                 restorable.iter().all(|(_, seen)| *seen < disk.revision),

@@ -28,7 +28,7 @@ pub struct Arguments {
     moment: MomentFlags,
     #[command(flatten)]
     keys: Keys,
-    /// Increase the revision and the v2 index by this number, or by the multiple of it that passes all other lineages,
+    /// Increase the revision and the v2 index by this number, or by the multiple of it that passes all backed-up revisions,
     /// and mark the history as compacted, so that clients read again. 0 keeps both
     #[arg(long, default_value_t = 1_000_000_000, value_name = "NUMBER")]
     bump_revision: u64,
@@ -50,7 +50,7 @@ impl Arguments {
         let catalog = choose(&family, target, None, output)?;
         let console = Console::default();
         let open = || Ok(Replay::open(runtime, catalog, &identities, &console, target)?);
-        let bump = |revision| family.bump(catalog, revision, self.bump_revision);
+        let bump = |revision| family.bump(revision, self.bump_revision);
         let (stream, restored) = with_older_bases(catalog, target, &console, || {
             let stream = LazyReplay {
                 open: &open,
