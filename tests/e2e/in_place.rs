@@ -39,7 +39,7 @@ fn to_etcd(node: &Node, flags: &[&str]) -> (bool, String) {
     quoratectl::call_with_input(&Vec::from_iter(arguments.chain(flags.iter().copied())), "")
 }
 
-fn revert(node: &Node) {
+pub fn revert(node: &Node) {
     let (is_done, printed) = to_etcd(node, &[]);
     assert!(is_done, "{printed}");
 }

@@ -6,13 +6,11 @@
 //! | founder, also after a restore | the first incarnation that the cluster commits. Until then founders compare their base |
 //! | added later | that of its first leader |
 //! | survivor of a forced start | a new random number |
-//!
-//! An unknown lineage matches every other one, because members of earlier releases have none.
 
 use parking_lot::Mutex;
 use quorate_datadir::{DataDir, Error, History, InitialMembers, Record};
+use quorate_history::lineage::Origin;
 use quorate_store::Store;
-use quorate_types::proto::quorate::peer::MemberState;
 use quorate_types::{Lineage, MemberId};
 use std::path::PathBuf;
 
@@ -48,21 +46,15 @@ impl OwnLineage {
         self.history.lock().clone()
     }
 
-    /// Why a peer is of another history; `None` if it may be of this one. Both members log the text.
-    pub fn conflict(&self, own: MemberId, peer: MemberId, theirs: &MemberState) -> Option<String> {
-        let history = self.history();
-        let differs = |ours: Option<u64>, theirs| ours.is_some_and(|ours| theirs != 0 && ours != theirs);
-        let cause = if differs(history.base, theirs.base) {
-            "they were not restored from the same snapshot"
-        } else if history.forked_from.contains(&peer.0) || differs(self.get().map(|own| own.0), theirs.lineage) {
-            "the cluster was founded again, restored, rolled back or forced without one of them"
-        } else {
-            return None;
-        };
-        Some(format!(
-            "members {own} and {peer} are of different lineages, because {cause}: decide which data count, and replace \
-             the other member with an empty one"
-        ))
+    pub fn origin(&self) -> Origin {
+        let base = self.history.lock().base;
+        let lineage = self.get();
+        Origin { base, lineage }
+    }
+
+    /// Whether this member has begun a lineage without that one.
+    pub fn has_left(&self, peer: MemberId) -> bool {
+        self.history.lock().forked_from.contains(&peer.0)
     }
 
     /// Records the lineage durably, unless one is recorded. Blocks.

@@ -1,14 +1,7 @@
-//! Detects that another member's log contradicts this member's.
+//! Gathers the evidence with which [`quorate_history::log`] compares another member's log with this member's.
 //!
-//! Raft relies on two rules: entries with the same term and index are equal, and every later leader has the committed
-//! entries. Members that run on older copies of their data break both, because they have forgotten votes and entries.
-//! openraft would then keep what this member has applied, and continue with the leader's later entries.
-//!
-//! Members compare [`Fingerprint`]s when they connect, and a follower checks each append and snapshot. A contradiction
-//! is reported only with proof, so an entry that can't be compared is neither equal nor different.
-//!
-//! A purged entry has no fingerprint. But a store records the newest batch of each member, and every start of a member
-//! proposes one. So a store that is further ahead, and yet lacks a batch of another store, is of another history.
+//! Members compare their states when they connect, and a follower checks each append and snapshot. Without that, openraft
+//! would keep what this member has applied, and continue with the later entries of a leader of another history.
 
 #[cfg(test)]
 mod tests;
@@ -18,38 +11,20 @@ use crate::{batch, offline};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
+use quorate_history::log::{self, Findings, check_batches, check_terms};
+use quorate_history::{Proof, Relation};
 use quorate_store::{Received, Store};
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::peer::{self as pb, Fingerprint, MemberState, NewestBatch};
+use quorate_types::proto::quorate::peer::{self as pb, Fingerprint, MemberState};
 use quorate_wal::{LogPos, Wal};
 
-/// The proof that two logs differ.
+/// Why an append must not pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Contradiction {
-    #[error(
-        "one log has committed entry {} of term {}, and the other has entry {} of term {}",
-        committed.index, committed.term, other.index, other.term
-    )]
-    Terms { committed: LogPos, other: LogPos },
-    #[error("the logs have two different entries {} of term {}", .0.index, .0.term)]
-    Content(LogPos),
-    #[error("the store that has applied more entries lacks a batch of member {0} that the other has applied")]
-    MissingBatch(MemberId),
-    /// Only from the check of an append, which must not pass without the comparison.
-    #[error("entry {} can't be read, so it can't be compared", .0.index)]
-    Unreadable(LogPos),
-}
-
-impl Contradiction {
-    /// Whether a quorum shares the log of a leader that has committed `commit` in its own term. Until then, the leader
-    /// may be one that is about to be deposed.
-    pub(crate) fn is_proven_by(self, commit: LogId) -> bool {
-        match self {
-            Self::Terms { other, .. } => other.index <= position(commit.index),
-            Self::Content(_) | Self::MissingBatch(_) => true,
-            Self::Unreadable(_) => false,
-        }
-    }
+pub(crate) enum AppendError {
+    #[error(transparent)]
+    Forked(#[from] Proof),
+    #[error("entry {0} can't be read, so it can't be compared")]
+    Unreadable(u64),
 }
 
 /// The log of this member, with the store that it has applied the log to.
@@ -68,51 +43,37 @@ impl OwnLog<'_> {
         self.fingerprint(offline::last_entry(self.wal, self.store))
     }
 
-    /// Compares the fingerprints that a peer has sent.
-    pub fn check_peer(self, theirs: &MemberState) -> Result<(), Contradiction> {
-        if let Some(id) = theirs.committed.and_then(|committed| committed.id) {
-            let other = from_message(id);
-            check_order(self.committed(), other)?;
-            self.check_committed_term(other)?;
-        }
-        for Fingerprint { id, checksum } in [theirs.committed, theirs.newest].into_iter().flatten() {
-            let (Some(pos), Some(checksum)) = (id.map(from_message), checksum) else {
-                continue;
-            };
-            if self.checksum(pos).is_some_and(|own| own != checksum) {
-                return Err(Contradiction::Content(pos));
-            }
-        }
-        Ok(())
-    }
-
-    /// Compares another store's newest batch of a member with the newest one here.
-    pub fn check_batch(self, member: MemberId, other: Option<NewestBatch>) -> Result<(), Contradiction> {
-        // A store has no record of a removed member, so a missing one proves nothing.
-        let Some((own, other)) = self.store.newest_batch(member.0).zip(other) else {
-            return Ok(());
+    /// Compares this member, `own`, with the state that a peer has sent.
+    pub fn compare(self, own: MemberId, peer: MemberId, theirs: &MemberState) -> Relation {
+        let position = |fingerprint: Option<Fingerprint>| fingerprint?.id.map(from_message);
+        let findings = Findings {
+            committed: to_message(self.committed()),
+            at_their_commit: position(theirs.committed).and_then(|pos| self.committed_at(pos.index)),
+            committed_checksum: position(theirs.committed).and_then(|pos| self.checksum(pos)),
+            newest_checksum: position(theirs.newest).and_then(|pos| self.checksum(pos)),
+            of_peer: self.store.newest_batch(peer.0),
+            of_own: self.store.newest_batch(own.0),
+            epochs: theirs.epochs.as_ref().map(|_| self.store.applied_epochs()),
         };
-        if lacks(own, other) || lacks(other, own) {
-            return Err(Contradiction::MissingBatch(member));
-        }
-        Ok(())
+        log::compare(own, &findings, peer, theirs)
     }
 
     /// Compares a leader's snapshot, which ends with the entry `last`, with what is committed here.
-    pub(crate) fn check_snapshot(self, snapshot: &Received, last: LogId) -> Result<(), Contradiction> {
-        check_order(self.committed(), to_pos(last))?;
+    pub(crate) fn check_snapshot(self, snapshot: &Received, last: LogId) -> Result<(), Proof> {
+        check_terms(to_message(self.committed()), to_message(to_pos(last)))?;
         for member in self.store.members() {
-            self.check_batch(MemberId(member.id), snapshot.newest_batch(member.id))?;
+            let ours = self.store.newest_batch(member.id);
+            check_batches(MemberId(member.id), ours, snapshot.newest_batch(member.id))?;
         }
         Ok(())
     }
 
     /// Compares an append with this log. Reads entries only if the leader sends some that this member has already.
-    pub(crate) fn check_append(self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Contradiction> {
-        let committed = self.committed();
+    pub(crate) fn check_append(self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), AppendError> {
+        let committed = to_message(self.committed());
         let ids = request.entries.iter().map(|entry| entry.log_id);
         for id in request.prev_log_id.into_iter().chain(ids).chain(request.leader_commit) {
-            check_order(committed, to_pos(id))?;
+            check_terms(committed, to_message(to_pos(id)))?;
         }
         let committed_in_log = self.wal.committed().map_or(0, |pos| pos.index);
         let (purged, last) = self.wal.state();
@@ -120,29 +81,23 @@ impl OwnLog<'_> {
         let is_repeated = |entry: &&Entry| stored.contains(&position(entry.log_id.index));
         for sent in request.entries.iter().filter(is_repeated) {
             let other = to_pos(sent.log_id);
-            let own = self.entry(other.index).ok_or(Contradiction::Unreadable(other))?;
-            if own.pos != other && other.index <= committed_in_log {
-                let committed = own.pos;
-                return Err(Contradiction::Terms { committed, other });
+            let own = self.entry(other.index).ok_or(AppendError::Unreadable(other.index))?;
+            if other.index <= committed_in_log {
+                check_terms(to_message(own.pos), to_message(other))?;
             }
             let is_other_batch = matches!(&sent.payload, EntryPayload::Normal(batch) if batch.payload() != own.payload);
             if own.pos == other && is_other_batch {
-                return Err(Contradiction::Content(other));
+                return Err(Proof::Content(to_message(other)).into());
             }
         }
         Ok(())
     }
 
-    /// Checks that no entry of another term is committed here at the index of `other`.
-    fn check_committed_term(self, other: LogPos) -> Result<(), Contradiction> {
+    /// The entry at this index, if it is committed and still in the log.
+    fn committed_at(self, index: u64) -> Option<pb::LogId> {
         // Not `self.committed()`: after a snapshot, the log may still have uncommitted entries that the store has passed.
-        if self.wal.committed().is_none_or(|pos| pos.index < other.index) {
-            return Ok(());
-        }
-        match self.entry(other.index).map(|own| own.pos) {
-            Some(committed) if committed != other => Err(Contradiction::Terms { committed, other }),
-            _ => Ok(()),
-        }
+        self.wal.committed().filter(|pos| pos.index >= index)?;
+        self.entry(index).map(|entry| to_message(entry.pos))
     }
 
     /// The log's record of the committed entry is not synced, so the store may be ahead of it.
@@ -156,9 +111,8 @@ impl OwnLog<'_> {
     }
 
     fn fingerprint(self, pos: LogPos) -> Fingerprint {
-        let LogPos { term, index } = pos;
         Fingerprint {
-            id: Some(pb::LogId { term, index }),
+            id: Some(to_message(pos)),
             checksum: self.checksum(pos),
         }
     }
@@ -191,19 +145,8 @@ fn checksum(payload: Bytes) -> Option<u32> {
     }
 }
 
-/// Whether a store has an older batch than another one, although it has applied at least as many entries.
-fn lacks(store: NewestBatch, other: NewestBatch) -> bool {
-    store.applied_min >= other.applied_max && (store.boot, store.sequence) < (other.boot, other.sequence)
-}
-
-/// Terms never fall along a log. So no log has both entries if the one of the later term does not come later.
-fn check_order(committed: LogPos, other: LogPos) -> Result<(), Contradiction> {
-    let is_too_early = other.term > committed.term && other.index <= committed.index;
-    let is_too_late = other.term < committed.term && other.index >= committed.index;
-    if is_too_early || is_too_late {
-        return Err(Contradiction::Terms { committed, other });
-    }
-    Ok(())
+fn to_message(LogPos { term, index }: LogPos) -> pb::LogId {
+    pb::LogId { term, index }
 }
 
 fn from_message(pb::LogId { term, index }: pb::LogId) -> LogPos {

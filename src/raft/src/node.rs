@@ -58,7 +58,6 @@ mod v2_ticks;
 mod voter_probes;
 mod voters;
 
-use crate::divergence::Contradiction;
 use crate::feature_levels::Levels;
 use crate::handle::RaftHandle;
 use crate::leadership::{Leadership, LeadershipWatch};
@@ -136,7 +135,7 @@ pub struct Options {
     pub on_removed: Arc<dyn Fn() + Send + Sync>,
     /// Called when the leader's log contradicts this member's. The process should exit, because this member can neither
     /// follow the leader nor serve its own data.
-    pub on_diverged: Arc<dyn Fn(Contradiction) + Send + Sync>,
+    pub on_diverged: Arc<dyn Fn(quorate_history::Proof) + Send + Sync>,
     pub network: Arc<dyn Network>,
     /// Shared with `network`, which notes the members that it reaches.
     pub seen: SeenIncarnations,
@@ -243,7 +242,7 @@ pub(crate) struct Shared {
     /// The position of the last entry that was known to be committed when this process started.
     committed_at_start: u64,
     on_removed: Arc<dyn Fn() + Send + Sync>,
-    on_diverged: Arc<dyn Fn(Contradiction) + Send + Sync>,
+    on_diverged: Arc<dyn Fn(quorate_history::Proof) + Send + Sync>,
 }
 
 /// The last message from a leader, and when it arrived.

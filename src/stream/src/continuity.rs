@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_client::{Client, StatusExt};
+use quorate_history::epochs::{self, Copied};
+use quorate_history::{EpochId, Relation};
 use quorate_types::Error as ApiError;
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_types::proto::mvccpb::KeyValue;
@@ -66,17 +68,18 @@ pub async fn check_epoch(source: &Source, standby: &Standby) -> Result<(), Error
         error = source.read(Start::Now.into(), &sender) => return Err(error),
         checkpoint = first_checkpoint => checkpoint,
     };
-    let epoch = present
-        .ancestry
-        .and_then(|ancestry| ancestry.epoch_at(standby.source_index));
-    let has_other_epoch = standby.source_epoch != 0 && epoch.is_some_and(|epoch| epoch != standby.source_epoch);
-    if has_other_epoch || present.applied_index < standby.source_index {
-        return Err(Error::OtherHistory(format!(
+    let copied = Copied {
+        index: standby.source_index,
+        epoch: EpochId::if_known(standby.source_epoch),
+    };
+    match epochs::compare_with_copy(&present, copied) {
+        Relation::Behind | Relation::Forked(_) => Err(Error::OtherHistory(format!(
             "the source has lost its log entry {}",
             standby.source_index
-        )));
+        ))),
+        // The caller compares the keys in both cases.
+        Relation::Same | Relation::Unknown(_) => Ok(()),
     }
-    Ok(())
 }
 
 /// Returns the standby's page.

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use quorate_client::Code;
+use quorate_history::Relation;
+use quorate_history::lineage::{self, Origin};
 use quorate_types::MemberId;
 use quorate_types::proto::etcdserverpb::RangeRequest;
 use quorate_types::proto::quorate::{Promotion, ReplicationStatus, ReplicationStatusRequest, StandbySource};
@@ -83,7 +85,7 @@ pub async fn decide(
             anyhow!("the old cluster has a CORRUPT alarm for member {id}: repair or remove that member first").into(),
         );
     }
-    let is_source = |scope: StandbySource| identity == (scope.cluster_id, scope.lineage);
+    let is_source = |scope| may_have_copied(scope, source);
     let has_api = |scope: StandbySource| if only_v2 { scope.has_v2 } else { scope.has_v3 };
     let standby = status.standby.unwrap_or_default();
     let unfinished = standby.source.filter(|_| !standby.is_promoted);
@@ -137,6 +139,22 @@ pub async fn decide(
             has_v2: only_v2 || source.is_quorate() && status.is_v2_empty,
         }),
     })
+}
+
+/// Whether `scope` may name this source. Only a comparison of the keys can confirm that.
+fn may_have_copied(scope: StandbySource, source: &Source) -> bool {
+    let lineages = lineage::compare(
+        Origin::with_lineage(scope.lineage),
+        Origin::with_lineage(source.lineage),
+    );
+    let is_of_one_lineage = match lineages {
+        Relation::Same | Relation::Behind => true,
+        Relation::Forked(_) => false,
+        // Both are etcd, or the source has switched in place. Only v3 keys can be compared after a switch. After a
+        // return to etcd, the source would no longer send v2 keys and epochs.
+        Relation::Unknown(_) => scope.lineage == 0 && (source.lineage == 0 || scope.has_v3),
+    };
+    scope.cluster_id == source.cluster_id && is_of_one_lineage
 }
 
 async fn is_unchanged(

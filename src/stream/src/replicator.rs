@@ -211,6 +211,13 @@ impl<'a> Replicator<'a> {
         {
             return Err(Error::OtherHistory("an earlier comparison has failed".to_owned()));
         }
+        if needs_base && self.has_copied_only_etcd(&before) {
+            return Err(Error::Other(anyhow!(
+                "the standby has copied an etcd, and can't be compared with the Quorate that has its place now, because \
+                 that has compacted the standby's revision. If it has the same data, set the standby up again with \
+                 empty data directories"
+            )));
+        }
         if self.scope.has_v3 && !needs_base && !is_proven {
             continuity::check(self.source.client()?, self.destination, before.revision).await?;
             let backlog = newest - before.revision;
@@ -253,6 +260,13 @@ impl<'a> Replicator<'a> {
         }
     }
 
+    /// Whether the source is Quorate, and the standby has data of etcd but no epoch yet. Only the keys can then tell a
+    /// switch in place from a restore, whose base would make the lost keys look deleted.
+    fn has_copied_only_etcd(&self, status: &ReplicationStatus) -> bool {
+        let lacks_epoch = status.standby.is_some_and(|record| record.source_index == 0);
+        self.scope.lineage != self.source.lineage && status.revision > 1 && lacks_epoch
+    }
+
     /// Fails if the source's revision or epoch shows another history. Returns that revision, and the connection.
     async fn check_position(&self, standby: &ReplicationStatus) -> Result<(i64, Connection), Error> {
         let (newest, _) = self.source.position().await?;
@@ -263,6 +277,8 @@ impl<'a> Replicator<'a> {
         if let Some(record) = standby
             .standby
             .filter(|record| record.source_index > 0 && !record.is_promoted)
+            // A source that has switched in place may have returned to etcd.
+            && self.source.is_quorate()
             && self.proven_on.get() != Some(connection)
         {
             continuity::check_epoch(self.source, &record).await?;

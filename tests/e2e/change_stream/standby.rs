@@ -19,6 +19,7 @@ use super::backup::RUN;
 use super::history::{Db, Generator, put};
 use super::proxy::Proxy;
 use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
+use crate::in_place;
 use crate::support::{TestDir, binary, noise};
 
 fn lag_secs(node: &Node) -> Option<f64> {
@@ -179,6 +180,71 @@ fn a_standby_never_joins_the_two_histories_of_a_restored_etcd() {
             &["another history"],
         );
         assert_eq!(new.state(), copied);
+    }
+}
+
+#[test]
+fn a_standby_follows_its_source_across_switches_in_place_and_the_way_back() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let mut source = Node::start(config(&dir, Binary::oracle()));
+    let standby = start(&dir);
+    let old = Db::of(&source);
+    let new = Db::of(&standby);
+    let flags = format!("--from={} --endpoints={}", url(&source), url(&standby));
+    let mut history = Generator::new();
+    for round in 0..5 {
+        if round == 1 || round == 4 {
+            in_place::switch(&mut source);
+        } else if round == 3 {
+            source.terminate();
+            in_place::revert(&source);
+            in_place::launch_as(&mut source, &Binary::oracle());
+        }
+        source.wait_ready();
+        history.write(&old, 20);
+        let mut run = Tool::spawn(dir.path(), &format!("standby run {flags}"));
+        run.wait_for("following");
+        let last = old.put("round", &round.to_string(), 0);
+        wait::until("the standby to catch up", TIMEOUT, || {
+            (new.revision() >= last).then_some(())
+        });
+    }
+    assert_has(
+        &ok(&dir, &format!("standby promote --stop-writes {flags}")),
+        &["hashes of the history are equal"],
+    );
+    assert_eq!(new.state(), old.state());
+}
+
+#[test]
+fn a_standby_of_etcd_refuses_an_older_snapshot_that_quorate_has_restored() {
+    requires!(Etcd37);
+    for (bump, refusal) in [
+        ("", "the source has another history"),
+        ("--bump-revision=1000 --mark-compacted", "can't be compared"),
+    ] {
+        let dir = TestDir::new();
+        let mut source = Node::start(config(&dir, Binary::oracle()).flag("--initial-cluster-token=etcd-cluster"));
+        let standby = start(&dir);
+        let old = Db::of(&source);
+        old.put("kept", "1", 0);
+        ok(&dir, &format!("snapshot save file --endpoints={}", url(&source)));
+        old.put("lost", "1", 0);
+        let copied = old.state();
+        let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
+        Tool::spawn(dir.path(), &line).wait_for("following");
+        source.kill();
+        source.wipe();
+        ok(
+            &dir,
+            &format!("snapshot restore file {bump} {}", member_flags(&source.config)),
+        );
+        in_place::launch_as(&mut source, &binary());
+        source.wait_ready();
+        old.put("later", "1", 0);
+        assert_has(&fails(&dir, &line), &[refusal]);
+        assert_eq!(Db::of(&standby).state(), copied);
     }
 }
 

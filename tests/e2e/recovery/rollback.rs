@@ -4,6 +4,7 @@ use quorate_kit::requires;
 use quorate_kit::wait::until;
 
 use super::site::{OTHER_LINEAGE, Site, WAIT_TIMEOUT};
+use crate::cluster::snapshots::write_until_purged;
 
 #[test]
 fn a_forgotten_start_ends_the_member_until_it_is_forced() {
@@ -83,4 +84,38 @@ fn a_majority_that_serves_from_old_copies_and_its_witness_stay_apart() {
     site.start(&[0, 1]);
     site.check(&[0, 1]);
     assert_eq!(site.report(2)["state"], "starts");
+}
+
+/// The witness has proposed nothing since the copies, and the contradicting entries are purged. Only the epochs tell.
+#[test]
+fn a_witness_that_returns_after_a_purge_keeps_the_writes_that_the_others_have_lost() {
+    requires!(Etcd34);
+    let mut site = Site::new(3, "new");
+    site.check(&[0, 1, 2]);
+    let copies = [0, 1].map(|member| {
+        site.nodes[member].pause();
+        let copy = site.copy_disk(member);
+        site.nodes[member].resume();
+        copy
+    });
+    for _ in 0..10 {
+        site.write(0);
+    }
+    site.nodes.wait_equal();
+    site.stop(&[2]);
+    for (member, copy) in copies.iter().enumerate() {
+        site.nodes[member].kill();
+        site.roll_back(member, copy);
+        let short_log = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
+        site.nodes[member].config.extra.extend(short_log.map(String::from));
+    }
+    site.start(&[0, 1]);
+    write_until_purged(&site.nodes, 0);
+    site.launch(&[2]);
+    site.assert_ends_as_diverged(2);
+
+    site.stop(&[0, 1]);
+    site.set_force(2, true);
+    site.start(&[2]);
+    site.check(&[2]);
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use object_store::MultipartUpload;
+use quorate_history::Relation;
 use quorate_store::planted;
 use quorate_stream::source::Start;
 use quorate_types::Backoff;
@@ -12,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::audit::Chain;
-use super::continuity::{self, Continuity};
+use super::continuity;
 use super::{Cluster, Writer, has_reached};
 use crate::catalog::{Catalog, Depth};
 use crate::headers::{BASE_DATA, Base, BaseData, Moment, base_name};
@@ -146,9 +147,10 @@ impl<C: Cluster> Writer<'_, C> {
     }
 
     async fn prove(&self, earlier: Moment, later: Checkpoint) -> Result<()> {
-        match continuity::check(earlier, &later) {
-            Continuity::Diverged => Err(self.mark_diverged().await),
-            Continuity::Proven | Continuity::Unknown => Ok(()),
+        match continuity::compare(earlier, &later) {
+            Relation::Behind | Relation::Forked(_) => Err(self.mark_diverged().await),
+            // A base is restored without the moments before it.
+            Relation::Same | Relation::Unknown(_) => Ok(()),
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quorate_client::{Code, StatusExt};
+use quorate_history::Relation;
 use quorate_store::planted;
 use quorate_stream::Error as StreamError;
 use quorate_stream::source::Start;
@@ -11,8 +12,7 @@ use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::Changes;
 use tokio::sync::mpsc;
 
-use super::continuity::{self, Continuity};
-use super::{BACKOFF, Cluster, Writer, claim};
+use super::{BACKOFF, Cluster, Writer, claim, continuity};
 use crate::Error;
 use crate::headers::DIVERGED;
 
@@ -61,13 +61,13 @@ impl<C: Cluster> Writer<'_, C> {
             .cluster
             .present()
             .await
-            .map(|present| continuity::check(stored, &present))
+            .map(|present| continuity::compare(stored, &present))
         {
-            Ok(Continuity::Proven) => {}
-            Ok(Continuity::Unknown) if last_row.is_none() && revision > 1 => return End::Unproven,
+            Ok(Relation::Same) => {}
+            Ok(Relation::Unknown(_)) if last_row.is_none() && revision > 1 => return End::Unproven,
             // One equal row is less of a proof than an epoch, so the latest state must not depend on it.
-            Ok(Continuity::Unknown) => self.buffer.borrow_mut().demand_base(),
-            Ok(Continuity::Diverged) => return End::Diverged,
+            Ok(Relation::Unknown(_)) => self.buffer.borrow_mut().demand_base(),
+            Ok(Relation::Behind | Relation::Forked(_)) => return End::Diverged,
             Err(error) => return End::Failed(error),
         }
         let start = match (revision, last_row) {
@@ -98,7 +98,7 @@ impl<C: Cluster> Writer<'_, C> {
                 }
             }
             if let Some(first) = changes.checkpoint.as_mut().filter(|_| !buffer.is_following) {
-                if continuity::check(buffer.moment, first) == Continuity::Diverged {
+                if let Relation::Behind | Relation::Forked(_) = continuity::compare(buffer.moment, first) {
                     return Some(End::Diverged);
                 }
                 first.ancestry = None;

@@ -7,6 +7,8 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use prost::Message;
+use quorate_history::epochs::{self, Copied};
+use quorate_history::{EpochId, Relation};
 use quorate_store::planted;
 use quorate_types::proto::quorate::{Checkpoint, Row};
 
@@ -18,28 +20,17 @@ use crate::{Error, Result, object};
 const SEGMENTS_SEARCHED: usize = 64;
 const BASE_BYTES_SEARCHED: u64 = 32 << 20;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Continuity {
-    Proven,
-    /// The backup or the member is of release 0.3, or the members have restarted too often since.
-    Unknown,
-    Diverged,
-}
-
-/// `first` is the first checkpoint of a stream that has begun after `stored`.
-pub fn check(stored: Moment, first: &Checkpoint) -> Continuity {
-    if first.applied_index < stored.applied_index || first.revision < stored.revision {
-        return Continuity::Diverged;
-    }
-    match first
-        .ancestry
-        .as_ref()
-        .and_then(|ancestry| ancestry.epoch_at(stored.applied_index))
-    {
-        _ if stored.applied_index == 0 || planted!(RevisionIsIdentity) => Continuity::Proven,
-        Some(epoch) if epoch == stored.epoch => Continuity::Proven,
-        Some(_) if stored.epoch != 0 => Continuity::Diverged,
-        _ => Continuity::Unknown,
+/// How the cluster relates to its backup. `first` is the first checkpoint of a stream that has begun after `stored`. It has
+/// every acknowledged write, so a cluster that is behind has lost some.
+pub fn compare(stored: Moment, first: &Checkpoint) -> Relation {
+    let copied = Copied {
+        index: stored.applied_index,
+        epoch: EpochId::if_known(stored.epoch),
+    };
+    match epochs::compare_with_copy(first, copied) {
+        _ if first.revision < stored.revision => Relation::Behind,
+        Relation::Forked(_) | Relation::Unknown(_) if planted!(RevisionIsIdentity) => Relation::Same,
+        relation => relation,
     }
 }
 

@@ -1,17 +1,15 @@
 //! The state that members exchange when they open a link, and with each ping. Both sides check it before any vote or
 //! entry passes.
 //!
-//! * [`crate::lineage`] — whether the peer is of the same history;
-//! * [`quorate_raft::divergence`] — whether the two logs contradict each other;
-//! * [`rollback`] — whether this member's data are an older copy;
-//! * [`refusal`] — whether a peer's refusal stops this member.
-
-mod refusal;
-mod rollback;
+//! This module gathers the evidence and acts. [`quorate_history`] decides.
 
 use crate::bootstrap::{Identity, Prepared};
 use crate::lineage::OwnLineage;
 use parking_lot::Mutex;
+use quorate_history::lineage::{self, Origin};
+use quorate_history::link::{self, Decision};
+use quorate_history::refusal::{self, Stop};
+use quorate_history::{Boot, Incarnation, Relation, rollback};
 use quorate_raft::Node;
 use quorate_raft::divergence::OwnLog;
 use quorate_raft::offline::last_entry;
@@ -48,7 +46,7 @@ pub struct Contact {
     pub state: MemberState,
     /// Why there is no link; `None` if there is one.
     pub refusal: Option<Refused>,
-    /// Since when `refusal` has been the same.
+    /// Since when `refusal` has had the same reason.
     since: Instant,
     at: Instant,
 }
@@ -138,14 +136,16 @@ impl Handshake {
             newest: None,
             of_sender: self.store.newest_batch(self.identity.member.0),
             of_receiver: self.store.newest_batch(peer),
+            epochs: None,
         })
     }
 
-    /// The state for a hello or a welcome. Pongs have no fingerprints, because an entry may be large and on disk.
+    /// The state for a hello or a welcome. Pongs have less, because an entry may be large and on disk, and the epochs are many.
     pub fn greeting_for(&self, peer: u64) -> Box<MemberState> {
         let mut state = self.state_for(peer);
         state.committed = Some(self.log().committed_fingerprint());
         state.newest = Some(self.log().newest_fingerprint());
+        state.epochs = Some(self.store.applied_epochs());
         state
     }
 
@@ -160,91 +160,82 @@ impl Handshake {
     }
 
     /// Checks the state that a peer of the same cluster id has sent with a hello, a welcome or a pong.
-    pub fn check(&self, peer: u64, theirs: Option<MemberState>) -> Result<(), Refused> {
-        let theirs = theirs.unwrap_or_default();
+    pub fn check(&self, peer: u64, theirs: Option<&MemberState>) -> Result<(), Refused> {
+        let nothing = MemberState::default();
+        let theirs = theirs.unwrap_or(&nothing);
         let own = self.identity.member;
-        if let Some(text) = self.lineage.conflict(own, MemberId(peer), &theirs) {
-            let reason = Reason::OtherLineage.into();
-            return Err(Refused { reason, text });
+        let peer = MemberId(peer);
+        let decision = link::decide(&self.link_facts(peer, theirs), theirs);
+        if let Decision::RolledBack(proof) = decision {
+            (self.on_verdict)(Verdict::RolledBack(proof.to_string()));
         }
-        let evidence = theirs.witnessed.and_then(|witnessed| self.rollback_evidence(witnessed));
-        let Some(evidence) = evidence.or_else(|| self.forgotten_member(MemberId(peer), &theirs)) else {
-            return self.check_log(peer, &theirs);
+        // The texts name no entry, because release 0.4.0 counts a refusal as lasting only while its text stays the same.
+        let (reason, text) = match decision {
+            Decision::Link => return Ok(()),
+            Decision::OtherLineage(proof) => (
+                Reason::OtherLineage,
+                format!(
+                    "members {own} and {peer} are of different lineages, because {proof}: decide which data count, and \
+                     replace the other member with an empty one"
+                ),
+            ),
+            Decision::Diverged(_) => (
+                Reason::Diverged,
+                format!(
+                    "the logs of members {own} and {peer} contradict each other, because older copies of data directories \
+                     were put back. If that leaves no quorum, start the member whose data count with --force-new-cluster"
+                ),
+            ),
+            Decision::RolledBack(_) | Decision::RolledBackWithMajority => (
+                Reason::RolledBack,
+                format!(
+                    "the data directory of member {own} was rolled back to an older copy. If that leaves no quorum, start \
+                     the member with the newest data with --force-new-cluster"
+                ),
+            ),
         };
-        // A majority that was rolled back together may have taken new writes since. Then the witness steps aside.
-        if theirs.serving || !self.serves.load(Ordering::Relaxed) {
-            (self.on_verdict)(Verdict::RolledBack(evidence));
-        }
-        Err(Refused {
-            reason: Reason::RolledBack.into(),
-            text: format!(
-                "the data directory of member {own} was rolled back to an older copy. If that leaves no quorum, start \
-                 the member with the newest data with --force-new-cluster"
-            ),
-        })
+        let reason = reason.into();
+        Err(Refused { reason, text })
     }
 
-    /// The evidence that this member's data are of a time before a peer was added. With its older member list, this
-    /// member can have a quorum of its own, so it would never step aside for the others.
-    fn forgotten_member(&self, peer: MemberId, theirs: &MemberState) -> Option<String> {
-        // Read first, because this member may be about to apply the peer's addition.
-        let applied = self.store.applied_index();
+    fn link_facts(&self, peer: MemberId, theirs: &MemberState) -> link::Facts {
+        let own = self.identity.member;
+        let applied_index = self.store.applied_index();
         let status = self.store.member_status(peer);
-        let is_unknown = !status.is_member && !status.is_removed;
-        let is_own_directory = |witnessed: Witnessed| witnessed.incarnation == self.identity.incarnation;
-        if !(is_unknown && theirs.serving && self.is_serving() && theirs.witnessed.is_some_and(is_own_directory)) {
-            return None;
+        link::Facts {
+            peer,
+            origin: self.lineage.origin(),
+            has_left_peer: self.lineage.has_left(peer),
+            progress: self.progress(),
+            applied_index,
+            knows_peer: status.is_member || status.is_removed,
+            has_served: self.serves.load(Ordering::Relaxed),
+            has_leader: self.has_leader(),
+            is_sole_voter: self.node().is_some_and(|node| node.is_quorum(|id| id == own.0)),
+            logs: self.log().compare(own, peer, theirs),
         }
-        let has_passed_addition = theirs.of_sender.is_some_and(|batch| batch.applied_max <= applied);
-        // Nothing is committed without a sole voter, and one that serves has applied all its earlier entries.
-        let own = self.identity.member.0;
-        let is_sole_voter = self.node().is_some_and(|node| node.is_quorum(|id| id == own));
-        (has_passed_addition || is_sole_voter || !self.agrees_with(peer, theirs))
-            .then(|| format!("the cluster serves with member {peer}, which this member's data directory does not know"))
-    }
-
-    fn agrees_with(&self, peer: MemberId, theirs: &MemberState) -> bool {
-        let log = self.log();
-        log.check_peer(theirs).is_ok()
-            && log.check_batch(peer, theirs.of_sender).is_ok()
-            && log.check_batch(self.identity.member, theirs.of_receiver).is_ok()
-    }
-
-    /// Either log may be the one that counts, so both members only refuse. The one without a leader steps aside later.
-    fn check_log(&self, peer: u64, theirs: &MemberState) -> Result<(), Refused> {
-        if self.agrees_with(MemberId(peer), theirs) {
-            return Ok(());
-        }
-        // The text names no entry, because a refusal counts as lasting only while its text stays the same.
-        Err(Refused {
-            reason: Reason::Diverged.into(),
-            text: format!(
-                "the logs of members {} and {} contradict each other, because older copies of data directories were \
-                 put back. If that leaves no quorum, start the member whose data count with \
-                 --force-new-cluster",
-                self.identity.member,
-                MemberId(peer)
-            ),
-        })
     }
 
     /// Looks for a rollback in the entries that this member has caught up with, because peers of an earlier release
     /// tell it nothing. Returns true after the verdict.
     pub fn finds_rollback_in_log(&self) -> bool {
+        // Read first, because the progress must include every batch that is witnessed.
         let witnessed = self.witnessed(self.identity.member.0);
-        let evidence = witnessed.and_then(|witnessed| self.rollback_evidence(witnessed));
-        evidence.map(Verdict::RolledBack).map(&self.on_verdict).is_some()
+        let Relation::Forked(proof) = rollback::compare(self.progress(), witnessed) else {
+            return false;
+        };
+        (self.on_verdict)(Verdict::RolledBack(proof.to_string()));
+        true
     }
 
-    fn rollback_evidence(&self, witnessed: Witnessed) -> Option<String> {
-        let own = rollback::LocalState {
-            incarnation: self.identity.incarnation,
-            previous_boot: self.previous_boot,
-            boot: self.identity.boot,
+    fn progress(&self) -> rollback::Progress {
+        rollback::Progress {
+            incarnation: Incarnation(self.identity.incarnation),
+            previous_boot: Boot(self.previous_boot),
+            boot: Boot(self.identity.boot),
             next_sequence: self.node().map_or(u64::MAX, |node| node.proposer().next_sequence()),
             last_index: self.last_entry().index,
-        };
-        rollback::evidence(own, witnessed)
+        }
     }
 
     /// The peers that have responded lately.
@@ -254,12 +245,15 @@ impl Handshake {
         contacts.clone()
     }
 
-    /// Records a peer's response. Returns for how long it has been the same.
-    pub fn record(&self, peer: u64, state: Option<MemberState>, refusal: Option<Refused>) -> Duration {
-        let state = state.unwrap_or_default();
+    /// Records a peer's response. Returns for how long it has had the same reason.
+    pub fn record(&self, peer: u64, state: Option<&MemberState>, refusal: Option<Refused>) -> Duration {
+        let state = state.cloned().unwrap_or_default();
+        let reason = |refusal: &Option<Refused>| refusal.as_ref().map(Refused::reason);
         let at = Instant::now();
         let mut contacts = self.contacts.lock();
-        let unchanged = contacts.get(&peer).filter(|before| before.refusal == refusal);
+        let unchanged = contacts
+            .get(&peer)
+            .filter(|before| reason(&before.refusal) == reason(&refusal));
         let since = unchanged.map_or(at, |before| before.since);
         contacts.insert(
             peer,
@@ -274,27 +268,20 @@ impl Handshake {
     }
 
     /// Records that a peer refuses this member, and acts on it if the refusal is proven.
-    pub fn refused(&self, peer: u64, state: Option<MemberState>, refused: &Refused) {
+    pub fn refused(&self, peer: u64, state: Option<&MemberState>, refused: &Refused) {
         let lasts = self.record(peer, state, Some(refused.clone()));
         // The link retries, so the refusal comes again when the node runs.
         let Some(node) = self.node() else { return };
-        let facts = || self.facts(&node, peer, state, lasts);
         let text = refused.text.clone();
-        match refused.reason() {
-            Reason::Removed if facts().prove_removal() => (self.on_verdict)(Verdict::Removed(text)),
-            Reason::OtherIncarnation if facts().prove_lost_disk() => (self.on_verdict)(Verdict::LostDisk(text)),
-            Reason::RolledBack | Reason::Diverged
-                if state.is_some_and(|state| state.serving)
-                    && !self.has_leader()
-                    && lasts > self.election * ELECTIONS =>
-            {
-                self.step_aside(&text)
-            }
-            _ => {}
+        match refusal::decide(refused.reason(), self.refusal_facts(&node, peer, state, lasts)) {
+            Some(Stop::Removed) => (self.on_verdict)(Verdict::Removed(text)),
+            Some(Stop::LostDisk) => (self.on_verdict)(Verdict::LostDisk(text)),
+            Some(Stop::StepAside) => self.step_aside(&text),
+            None => {}
         }
     }
 
-    fn facts(&self, node: &Node, peer: u64, state: Option<MemberState>, lasts: Duration) -> refusal::Facts {
+    fn refusal_facts(&self, node: &Node, peer: u64, state: Option<&MemberState>, lasts: Duration) -> refusal::Facts {
         let Identity {
             member, incarnation, ..
         } = self.identity;
@@ -308,14 +295,17 @@ impl Handshake {
                 .map(Refused::reason);
             matches!(reason, Some(Reason::Removed | Reason::OtherIncarnation))
         };
-        let shares_history = |state: MemberState| {
+        let shares_history = |state: &MemberState| {
             let knows_directory = state.witnessed.is_some_and(|known| known.incarnation == incarnation);
-            knows_directory || self.lineage.get().is_some_and(|own| own.0 == state.lineage)
+            knows_directory
+                || lineage::compare(self.lineage.origin(), Origin::with_lineage(state.lineage)) == Relation::Same
         };
         refusal::Facts {
             has_data: history.is_restored() || history.lineage.is_some() || standing.incarnation == Some(incarnation),
             is_restored: history.is_restored(),
             has_applied_removal: standing.is_removed,
+            has_leader: node.leader().is_some(),
+            is_peer_serving: state.is_some_and(|state| state.serving),
             has_other_leader: node.leader().is_some_and(|leader| leader != peer),
             is_outvoted: !node.is_quorum(|id| !refuses(id)),
             persists: lasts > self.election * ELECTIONS,

@@ -52,7 +52,7 @@ impl PeerPort {
         let admitted = service.admit(hello);
         // The lineage comes first, because the members table says nothing about a member of another history.
         if !admitted.as_ref().is_err_and(is_other_cluster) {
-            handshake.check(hello.from, state)?;
+            handshake.check(hello.from, state.as_ref())?;
         }
         admitted.map(|()| service.welcome())
     }

@@ -392,7 +392,7 @@ impl Session {
         let delays = response.delays.map(|delays| *delays);
         if let Response::Pong(pong) = body {
             // The lineage may have been unknown at the hello, and a copy of this member may have started since.
-            let state = response.state.map(|state| *state);
+            let state = response.state.as_deref();
             self.handshake.check(self.to, state).map_err(SessionEnd::Refused)?;
             self.handshake.record(self.to, state, None);
             self.clocks.record(self.to, pong.now);
@@ -423,8 +423,7 @@ impl Session {
         if matches!(reason, Reason::Malformed | Reason::NotReady) {
             return Ok(());
         }
-        self.handshake
-            .refused(self.to, response.state.map(|state| *state), &refused);
+        self.handshake.refused(self.to, response.state.as_deref(), &refused);
         Err(SessionEnd::Refused(refused))
     }
 }

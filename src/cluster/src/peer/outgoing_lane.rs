@@ -267,7 +267,7 @@ impl Lane {
     async fn greet(&self, session: &mut Session) -> Result<(), SessionEnd> {
         let handshake = &self.local.handshake;
         let response = session.greet(self.local.hello(self.to)).await?;
-        let state = response.state.map(|state| *state);
+        let state = response.state.as_deref();
         match response.body {
             Some(Response::Welcome(welcome)) => {
                 let accepted = self.accept(&welcome, state);
@@ -294,7 +294,7 @@ impl Lane {
         }
     }
 
-    fn accept(&self, welcome: &Welcome, state: Option<MemberState>) -> Result<(), SessionEnd> {
+    fn accept(&self, welcome: &Welcome, state: Option<&MemberState>) -> Result<(), SessionEnd> {
         self.local
             .handshake
             .check(self.to, state)

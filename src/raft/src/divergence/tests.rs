@@ -57,15 +57,19 @@ impl Member {
         }
     }
 
-    fn check(&self, peer: &Self) -> Result<(), Contradiction> {
-        self.log().check_peer(&MemberState {
+    fn check(&self, peer: &Self) -> Result<(), AppendError> {
+        let theirs = MemberState {
             committed: Some(peer.log().committed_fingerprint()),
             newest: Some(peer.log().newest_fingerprint()),
             ..Default::default()
-        })
+        };
+        match self.log().compare(MemberId(1), MemberId(2), &theirs) {
+            Relation::Forked(proof) => Err(proof.into()),
+            _ => Ok(()),
+        }
     }
 
-    fn check_append(&self, written: &[Written]) -> Result<(), Contradiction> {
+    fn check_append(&self, written: &[Written]) -> Result<(), AppendError> {
         self.log().check_append(&AppendEntriesRequest {
             vote: Vote::new_committed(9, 1),
             prev_log_id: None,
@@ -90,19 +94,8 @@ fn entries(written: &[Written]) -> Vec<Entry> {
     (0..).zip(written).map(entry).collect()
 }
 
-fn at(term: u64, index: u64) -> LogPos {
-    LogPos { term, index }
-}
-
-#[test]
-fn entries_contradict_each_other_if_a_term_would_fall_between_them() {
-    let fits = |term, index| check_order(at(3, 10), at(term, index)).is_ok();
-    for (term, index) in [(0, 0), (2, 9), (3, 9), (3, 10), (3, 11), (4, 11)] {
-        assert!(fits(term, index), "entry {index} of term {term}");
-    }
-    for (term, index) in [(4, 9), (4, 10), (2, 10), (2, 11)] {
-        assert!(!fits(term, index), "entry {index} of term {term}");
-    }
+fn at(term: u64, index: u64) -> pb::LogId {
+    pb::LogId { term, index }
 }
 
 #[test]
@@ -122,10 +115,10 @@ fn a_lagging_member_and_an_uncommitted_tail_contradict_nothing() {
 fn an_earlier_committed_entry_of_another_term_is_a_contradiction() {
     let longer = Member::new(&[(1, 1), (1, 2), (3, 3)], 3);
     let shorter = Member::new(&[(1, 1), (2, 5)], 2);
-    let expected = Err(Contradiction::Terms {
+    let expected = Err(AppendError::Forked(Proof::Terms {
         committed: at(1, 2),
         other: at(2, 2),
-    });
+    }));
     assert_eq!(longer.check(&shorter), expected);
     assert_eq!(longer.check_append(&[(1, 1), (2, 5)]), expected);
 }
@@ -134,7 +127,7 @@ fn an_earlier_committed_entry_of_another_term_is_a_contradiction() {
 fn two_batches_of_one_term_and_index_are_a_contradiction() {
     let one = Member::new(&[(1, 1), (2, 2)], 1);
     let other = Member::new(&[(1, 1), (2, 5)], 1);
-    let expected = Err(Contradiction::Content(at(2, 2)));
+    let expected = Err(AppendError::Forked(Proof::Content(at(2, 2))));
     assert_eq!(one.check(&other), expected);
     assert_eq!(one.check_append(&[(1, 1), (2, 5)]), expected);
 }
@@ -146,20 +139,5 @@ fn a_repeated_entry_that_can_not_be_read_does_not_pass() {
         member.disk.fail_reads(&path);
     }
     let refusal = member.check_append(&[(1, 1), (1, 2)]);
-    assert_eq!(refusal, Err(Contradiction::Unreadable(at(1, 1))));
-}
-
-#[test]
-fn only_a_store_that_is_certainly_not_behind_can_lack_a_batch() {
-    let reading = |boot, sequence, applied_min| NewestBatch {
-        boot,
-        sequence,
-        applied_min,
-        applied_max: applied_min + 1,
-    };
-    let restarted = reading(20, 1, 100);
-    assert!(lacks(reading(10, 900, 101), restarted));
-    assert!(!lacks(reading(10, 900, 100), restarted), "the batch may be entry 101");
-    assert!(!lacks(reading(20, 1, 500), restarted));
-    assert!(!lacks(reading(20, 2, 500), restarted));
+    assert_eq!(refusal, Err(AppendError::Unreadable(1)));
 }

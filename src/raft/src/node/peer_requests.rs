@@ -3,7 +3,7 @@
 use super::leases::LeaseQuery;
 use super::resync::{Resync, ResyncTransfer};
 use super::{Node, Shared};
-use crate::divergence::{Contradiction, OwnLog};
+use crate::divergence::{AppendError, OwnLog};
 use crate::peer::message::{self, Malformed};
 use crate::peer::{PROTOCOL, Reason, Request, Response};
 use crate::snapshot::received_snapshot;
@@ -11,6 +11,8 @@ use crate::types::{Entry, LogId, TypeConfig, Vote, position};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use openraft::vote::leader_id_std::LeaderId;
+use quorate_history::Proof;
+use quorate_history::log::is_committed_by;
 use quorate_store::planted;
 use quorate_store::{Incoming, Received};
 use quorate_types::proto::quorate::peer::{self as pb, forward_response::ForwardStatus, in_sync_response};
@@ -290,15 +292,18 @@ impl Service {
         if request.vote.leader_id.term < self.shared.voted.term() {
             return Ok(());
         }
-        let Err(contradiction) = self.shared.own_log().check_append(request) else {
-            return Ok(());
+        let proof = match self.shared.own_log().check_append(request) {
+            Ok(()) => return Ok(()),
+            Err(AppendError::Forked(proof)) => proof,
+            Err(error @ AppendError::Unreadable(_)) => return Err(refusal(Reason::NotReady, error.to_string())),
         };
-        let is_proof =
-            |commit: LogId| commit.leader_id.term == request.vote.leader_id.term && contradiction.is_proven_by(commit);
-        if request.leader_commit.is_some_and(is_proof) && self.shared.is_new_leader(&request.vote) {
-            return Err(self.shared.report_divergence(contradiction));
+        let commits_it = |commit: LogId| {
+            commit.leader_id.term == request.vote.leader_id.term && is_committed_by(proof, position(commit.index))
+        };
+        if request.leader_commit.is_some_and(commits_it) && self.shared.is_new_leader(&request.vote) {
+            return Err(self.shared.report_divergence(proof));
         }
-        Err(refusal(Reason::NotReady, contradiction.to_string()))
+        Err(refusal(Reason::NotReady, proof.to_string()))
     }
 
     /// Checks the head of a snapshot that a peer wants to send.
@@ -355,10 +360,10 @@ impl Shared {
     }
 
     /// Ends all linearizable reads, because the leader's positions mean nothing in this member's log.
-    fn report_divergence(&self, contradiction: Contradiction) -> Refusal {
+    fn report_divergence(&self, proof: Proof) -> Refusal {
         self.barrier.close();
-        (self.on_diverged)(contradiction);
-        refusal(Reason::Malformed, contradiction.to_string())
+        (self.on_diverged)(proof);
+        refusal(Reason::Malformed, proof.to_string())
     }
 }
 
@@ -434,12 +439,12 @@ impl IncomingSnapshot {
         if snapshot.meta.last_log_id != Some(self.last) {
             return Err(refusal(Reason::Malformed, "the snapshot does not match its head"));
         }
-        // A snapshot has only committed entries, so a contradiction needs no further proof.
-        if let Err(contradiction) = comparison {
+        // A snapshot has only committed entries, so a proof needs no commit of the leader.
+        if let Err(proof) = comparison {
             if !self.shared.is_new_leader(&self.vote) {
-                return Err(refusal(Reason::NotReady, contradiction.to_string()));
+                return Err(refusal(Reason::NotReady, proof.to_string()));
             }
-            return Err(self.shared.report_divergence(contradiction));
+            return Err(self.shared.report_divergence(proof));
         }
         match self.shared.raft.install_full_snapshot(self.vote, snapshot).await {
             Ok(response) => Ok(message::put_vote(&response.vote)),

@@ -270,7 +270,7 @@ impl Starting {
             on_removed,
             on_diverged: {
                 let handshake = handshake.clone();
-                Arc::new(move |contradiction| handshake.step_aside(&contradiction.to_string()))
+                Arc::new(move |proof| handshake.step_aside(&proof.to_string()))
             },
             network: Arc::new(network),
             seen,

@@ -1,13 +1,6 @@
 //! Where this store's data come from: the lineages before this one, and the epochs of its own log.
 //!
-//! A cluster that returns on older disks keeps its lineage, and uses log indexes and revisions a second time. But each
-//! start of a member has a random number, so the second history has other epochs:
-//!
-//! ```text
-//!   index     1 ──── 40 ──── 90
-//!   backup    A ──── B ────────┤      has seen epoch B at index 90
-//!   cluster   A ──── B ─ C ───────    is in epoch C there
-//! ```
+//! The package `history` explains what epochs prove.
 //!
 //! An epoch follows from the origins of batches. So it needs no command, which an earlier release could not apply.
 

@@ -1,6 +1,8 @@
 //! Decides whether a peer's refusal stops this member. The peer may belong to another history with the same ids, so its
 //! refusal alone never stops a member that is part of a majority.
 
+use quorate_types::proto::quorate::peer::refused::Reason;
+
 /// The state of this member when a peer refuses it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Facts {
@@ -9,19 +11,42 @@ pub struct Facts {
     pub is_restored: bool,
     /// This member's own log has its removal.
     pub has_applied_removal: bool,
+    pub has_leader: bool,
     /// This member has a leader, and that is not the peer.
     pub has_other_leader: bool,
+    pub is_peer_serving: bool,
     /// The voters that do not refuse this member are too few for a quorum.
     pub is_outvoted: bool,
-    /// The peer has refused for longer than an election takes.
+    /// The peer has refused for the same reason for longer than an election takes.
     pub persists: bool,
     /// Whether the peer has shown that it is of this history. `None`: it runs an earlier release, which can't.
     pub shares_history: Option<bool>,
 }
 
+/// Why a refusal stops this member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    Removed,
+    LostDisk,
+    /// A majority serves another history. This member takes a new lineage, so that its writes are never overwritten.
+    StepAside,
+}
+
+/// `None`: this member goes on, and retries the link.
+pub fn decide(reason: Reason, facts: Facts) -> Option<Stop> {
+    match reason {
+        Reason::Removed if facts.prove_removal() => Some(Stop::Removed),
+        Reason::OtherIncarnation if facts.prove_lost_disk() => Some(Stop::LostDisk),
+        Reason::RolledBack | Reason::Diverged if facts.is_peer_serving && !facts.has_leader && facts.persists => {
+            Some(Stop::StepAside)
+        }
+        _ => None,
+    }
+}
+
 impl Facts {
     /// Whether to believe that the cluster has removed this member.
-    pub fn prove_removal(self) -> bool {
+    fn prove_removal(self) -> bool {
         let is_credible = self
             .shares_history
             .unwrap_or(!self.is_restored && (self.is_outvoted || self.persists));
@@ -29,7 +54,7 @@ impl Facts {
     }
 
     /// Whether to believe that this member has lost the data directory that the cluster knows.
-    pub fn prove_lost_disk(self) -> bool {
+    fn prove_lost_disk(self) -> bool {
         !self.has_data || self.is_outvoted && !self.is_restored
     }
 }
@@ -82,5 +107,24 @@ mod tests {
             !with(|_| {}).prove_removal(),
             "its majority may still be electing a leader"
         );
+    }
+
+    #[test]
+    fn only_a_member_without_a_leader_steps_aside_for_one_that_keeps_serving() {
+        let outvoted = with(|facts| {
+            facts.is_peer_serving = true;
+            facts.persists = true;
+        });
+        assert_eq!(decide(Reason::Diverged, outvoted), Some(Stop::StepAside));
+        let changes: [fn(&mut Facts); 3] = [
+            |facts| facts.has_leader = true,
+            |facts| facts.is_peer_serving = false,
+            |facts| facts.persists = false,
+        ];
+        for change in changes {
+            let mut facts = outvoted;
+            change(&mut facts);
+            assert_eq!(decide(Reason::Diverged, facts), None);
+        }
     }
 }

@@ -1,0 +1,141 @@
+//! Compares epochs: runs of log entries during which no member has restarted or left.
+//!
+//! A cluster that returns on older disks uses log indexes a second time. But its members start anew, so the second
+//! history has other epochs. Each store keeps a list of them, which outlasts purges and compactions.
+//!
+//! ```text
+//!   index     1 ──── 40 ──── 90
+//!   theirs    A ──── B ────────┤      has seen epoch B at index 90
+//!   ours      A ──── B ─ C ───────    is in epoch C there
+//! ```
+
+use quorate_types::proto::quorate::peer::AppliedEpochs;
+use quorate_types::proto::quorate::{Ancestry, Checkpoint};
+
+use crate::{EpochId, Missing, Proof, Relation};
+
+/// The last entry of a cluster that a backup or a standby has copied.
+#[derive(Clone, Copy, Debug)]
+pub struct Copied {
+    pub index: u64,
+    pub epoch: Option<EpochId>,
+}
+
+/// How a cluster relates to its copy. `present` is the first checkpoint of a stream, which has the cluster's epochs.
+pub fn compare_with_copy(present: &Checkpoint, copied: Copied) -> Relation {
+    if present.applied_index < copied.index {
+        return Relation::Behind;
+    }
+    if copied.index == 0 {
+        return Relation::Same;
+    }
+    match epoch_at(present.ancestry.as_ref(), copied.index).zip(copied.epoch) {
+        Some((ours, theirs)) if ours == theirs => Relation::Same,
+        Some(_) => Relation::Forked(Proof::Epochs { index: copied.index }),
+        None => Relation::Unknown(Missing::Epoch),
+    }
+}
+
+/// Compares two members at the last entry that both have applied.
+pub fn compare(ours: &AppliedEpochs, theirs: &AppliedEpochs) -> Relation {
+    let index = ours.applied_index.min(theirs.applied_index);
+    let at_index = |epochs: &AppliedEpochs| epoch_at(epochs.ancestry.as_ref(), index);
+    let Some((our_epoch, their_epoch)) = at_index(ours).zip(at_index(theirs)) else {
+        return Relation::Unknown(Missing::Epoch);
+    };
+    if our_epoch == their_epoch {
+        let is_behind = ours.applied_index < theirs.applied_index;
+        return if is_behind { Relation::Behind } else { Relation::Same };
+    }
+    // Two histories have one epoch in common: that in which they parted. Without it, the members may only disagree on
+    // what they hash, and that must not stop a cluster.
+    if ids(ours).any(|own| ids(theirs).any(|other| other == own)) {
+        Relation::Forked(Proof::Epochs { index })
+    } else {
+        Relation::Unknown(Missing::CommonEpoch)
+    }
+}
+
+fn epoch_at(ancestry: Option<&Ancestry>, index: u64) -> Option<EpochId> {
+    ancestry?.epoch_at(index).and_then(EpochId::if_known)
+}
+
+fn ids(applied: &AppliedEpochs) -> impl Iterator<Item = u64> {
+    let epochs = applied.ancestry.iter().flat_map(|ancestry| &ancestry.epochs);
+    epochs.map(|epoch| epoch.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_types::proto::quorate::Epoch;
+
+    use super::*;
+
+    /// Each epoch is its id and its first index.
+    fn member(epochs: &[(u64, u64)], applied_index: u64) -> AppliedEpochs {
+        let epoch = |&(id, first_index): &(u64, u64)| Epoch {
+            id,
+            first_index,
+            revision: 1,
+        };
+        let ancestry = Ancestry {
+            ancestors: Vec::new(),
+            epochs: epochs.iter().map(epoch).collect(),
+        };
+        AppliedEpochs {
+            applied_index,
+            ancestry: Some(ancestry),
+        }
+    }
+
+    fn cluster() -> AppliedEpochs {
+        member(&[(0xa, 10), (0xb, 40), (0xc, 60)], 500)
+    }
+
+    #[test]
+    fn a_member_that_was_down_is_behind() {
+        let returning = member(&[(0xa, 10), (0xb, 40)], 59);
+        assert_eq!(compare(&returning, &cluster()), Relation::Behind);
+        assert_eq!(compare(&cluster(), &returning), Relation::Same);
+    }
+
+    #[test]
+    fn both_members_see_a_fork() {
+        for returning in [member(&[(0xb, 40)], 60), member(&[(0xa, 10), (0xd, 20)], 60)] {
+            let forked = Relation::Forked(Proof::Epochs { index: 60 });
+            assert_eq!(compare(&returning, &cluster()), forked);
+            assert_eq!(compare(&cluster(), &returning), forked);
+        }
+    }
+
+    #[test]
+    fn missing_epochs_prove_nothing() {
+        for (theirs, missing) in [
+            (AppliedEpochs::default(), Missing::Epoch),
+            (member(&[(0x9, 1)], 9), Missing::Epoch),
+            (member(&[(0xd, 20)], 60), Missing::CommonEpoch),
+        ] {
+            assert_eq!(compare(&cluster(), &theirs), Relation::Unknown(missing));
+        }
+    }
+
+    #[test]
+    fn a_cluster_has_the_epoch_that_its_copy_has_seen() {
+        let present = Checkpoint {
+            applied_index: 500,
+            ancestry: cluster().ancestry,
+            ..Checkpoint::default()
+        };
+        let relation = |index, epoch| {
+            let epoch = EpochId::if_known(epoch);
+            compare_with_copy(&present, Copied { index, epoch })
+        };
+        assert_eq!([relation(59, 0xb), relation(0, 0)], [Relation::Same; 2]);
+        assert_eq!(relation(501, 0xc), Relation::Behind);
+        assert_eq!(relation(60, 0xb), Relation::Forked(Proof::Epochs { index: 60 }));
+        assert_eq!(
+            [relation(9, 0x9), relation(60, 0)],
+            [Relation::Unknown(Missing::Epoch); 2]
+        );
+    }
+}

@@ -1,0 +1,23 @@
+//! Answers whether two copies of the data are of one history. No I/O and no clock: callers gather the evidence, and act
+//! on the [`Relation`].
+//!
+//! | evidence | shows |
+//! |---|---|
+//! | [`lineage`] | another bootstrap, restore or forced start |
+//! | [`epochs`] | a cluster that has returned on older disks, even after a purge or a compaction |
+//! | [`log`] | the same, also without a restart, as long as entries or batches can be compared |
+//! | [`rollback`] | that this member has forgotten something that a peer has seen it do |
+//!
+//! [`link`] combines them for a peer's greeting, and [`refusal`] decides whether a peer's refusal stops this member.
+
+pub mod epochs;
+mod ids;
+pub mod lineage;
+pub mod link;
+pub mod log;
+pub mod refusal;
+mod relation;
+pub mod rollback;
+
+pub use ids::{Boot, EpochId, Incarnation};
+pub use relation::{Missing, Proof, Relation};
