@@ -39,7 +39,8 @@ use permissions::DirKind;
 pub use boot_counter::Boot;
 pub use error::Error;
 pub use founding_promise::{Promise, PromisedFounders};
-pub use identity::{History, InitialMembers, Record};
+pub use identity::{InitialMembers, Record};
+pub use quorate_history::lineage::History;
 pub(crate) use removed_member::MARK as REMOVED;
 pub use superseded::{Staging, Superseded};
 

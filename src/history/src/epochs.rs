@@ -9,8 +9,9 @@
 //!   ours      A ──── B ─ C ───────    is in epoch C there
 //! ```
 
+use quorate_planted::planted;
 use quorate_types::proto::quorate::peer::AppliedEpochs;
-use quorate_types::proto::quorate::{Ancestry, Checkpoint};
+use quorate_types::proto::quorate::{Ancestry, Checkpoint, Epoch};
 
 use crate::{EpochId, Missing, Proof, Relation};
 
@@ -36,20 +37,30 @@ pub fn compare_with_copy(present: &Checkpoint, copied: Copied) -> Relation {
     }
 }
 
+/// Whether a cluster has had this revision in its own log. If so, no restore has skipped it.
+pub fn reach_back_to(present: &Checkpoint, revision: i64) -> bool {
+    let first = present.ancestry.as_ref().and_then(|ancestry| ancestry.epochs.first());
+    first.is_some_and(|epoch| epoch.revision <= revision)
+}
+
 /// Compares two members at the last entry that both have applied.
 pub fn compare(ours: &AppliedEpochs, theirs: &AppliedEpochs) -> Relation {
     let index = ours.applied_index.min(theirs.applied_index);
+    if has_outlasted(ours, theirs) || has_outlasted(theirs, ours) {
+        return Relation::Forked(Proof::Epochs { index });
+    }
     let at_index = |epochs: &AppliedEpochs| epoch_at(epochs.ancestry.as_ref(), index);
     let Some((our_epoch, their_epoch)) = at_index(ours).zip(at_index(theirs)) else {
         return Relation::Unknown(Missing::Epoch);
     };
-    if our_epoch == their_epoch {
+    if our_epoch == their_epoch || planted!(EpochsIgnored) {
         let is_behind = ours.applied_index < theirs.applied_index;
         return if is_behind { Relation::Behind } else { Relation::Same };
     }
     // Two histories have one epoch in common: that in which they parted. Without it, the members may only disagree on
     // what they hash, and that must not stop a cluster.
-    if ids(ours).any(|own| ids(theirs).any(|other| other == own)) {
+    let is_common = |own: &Epoch| list(theirs).iter().any(|other| other.id == own.id);
+    if list(ours).iter().any(is_common) {
         Relation::Forked(Proof::Epochs { index })
     } else {
         Relation::Unknown(Missing::CommonEpoch)
@@ -60,15 +71,20 @@ fn epoch_at(ancestry: Option<&Ancestry>, index: u64) -> Option<EpochId> {
     ancestry?.epoch_at(index).and_then(EpochId::if_known)
 }
 
-fn ids(applied: &AppliedEpochs) -> impl Iterator<Item = u64> {
-    let epochs = applied.ancestry.iter().flat_map(|ancestry| &ancestry.epochs);
-    epochs.map(|epoch| epoch.id)
+/// Whether `member` has written more in its last epoch than `other` has in the whole of it. The indexes can miss a few
+/// such writes, because the second history begins with the empty entries of new leaders, which begin no epoch.
+fn has_outlasted(member: &AppliedEpochs, other: &AppliedEpochs) -> bool {
+    let last = list(member).last();
+    let next = list(other).iter().skip_while(|epoch| Some(*epoch) != last).nth(1);
+    next.is_some_and(|next| next.revision < member.revision) && !planted!(EpochEndIgnored)
+}
+
+fn list(applied: &AppliedEpochs) -> &[Epoch] {
+    applied.ancestry.as_ref().map_or(&[], |ancestry| &ancestry.epochs)
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_types::proto::quorate::Epoch;
-
     use super::*;
 
     /// Each epoch is its id and its first index.
@@ -85,6 +101,7 @@ mod tests {
         AppliedEpochs {
             applied_index,
             ancestry: Some(ancestry),
+            revision: 1,
         }
     }
 

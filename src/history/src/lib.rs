@@ -7,14 +7,18 @@
 //! | [`epochs`] | a cluster that has returned on older disks, even after a purge or a compaction |
 //! | [`log`] | the same, also without a restart, as long as entries or batches can be compared |
 //! | [`rollback`] | that this member has forgotten something that a peer has seen it do |
+//! | [`place`] | a copy of a data directory that runs beside its original |
+//! | [`etcd`] | members of etcd whose databases differ |
 //!
 //! [`link`] combines them for a peer's greeting, and [`refusal`] decides whether a peer's refusal stops this member.
 
 pub mod epochs;
+pub mod etcd;
 mod ids;
 pub mod lineage;
 pub mod link;
 pub mod log;
+pub mod place;
 pub mod refusal;
 mod relation;
 pub mod rollback;

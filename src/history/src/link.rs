@@ -1,12 +1,14 @@
 //! Decides whether two members of one cluster id may exchange votes and entries.
 //!
-//! Only a proof refuses a link. Missing evidence does not, because a new member has none, and neither have members of
-//! earlier releases.
+//! Missing evidence of the history refuses no link, because a new member has none, and neither have members of earlier
+//! releases.
 
+use quorate_planted::planted;
 use quorate_types::MemberId;
 use quorate_types::proto::quorate::peer::MemberState;
 
 use crate::lineage::{self, Origin};
+use crate::place::Place;
 use crate::rollback::{self, Progress};
 use crate::{Proof, Relation};
 
@@ -14,6 +16,7 @@ use crate::{Proof, Relation};
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     pub peer: MemberId,
+    pub place: Place,
     pub origin: Origin,
     /// This member has begun its lineage without the peer, which may be of a release that reports none.
     pub has_left_peer: bool,
@@ -33,6 +36,8 @@ pub struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     Link,
+    /// This process may be a copy of a member that runs elsewhere.
+    MayBeCopy,
     OtherLineage(Proof),
     /// Either log may be the one that counts, so both members only refuse. The one without a leader steps aside later.
     Diverged(Proof),
@@ -44,10 +49,14 @@ pub enum Decision {
 }
 
 pub fn decide(facts: &Facts, theirs: &MemberState) -> Decision {
-    // The lineage comes first, because the other evidence says nothing about a member of another one.
+    // A copy is always older than its original, and must not be called rolled back for that.
+    if facts.place == Place::Doubted {
+        return Decision::MayBeCopy;
+    }
+    // The lineage comes next, because the other evidence says nothing about a member of another one.
     match lineage::compare(facts.origin, Origin::of(theirs)) {
         Relation::Forked(proof) => return Decision::OtherLineage(proof),
-        _ if facts.has_left_peer => return Decision::OtherLineage(Proof::Lineage),
+        _ if facts.has_left_peer && !planted!(LeftPeerLinked) => return Decision::OtherLineage(Proof::Lineage),
         Relation::Same | Relation::Behind | Relation::Unknown(_) => {}
     }
     let rollback = match rollback::compare(facts.progress, theirs.witnessed) {
@@ -67,7 +76,7 @@ pub fn decide(facts: &Facts, theirs: &MemberState) -> Decision {
 /// can have a quorum of its own, so it would never step aside for the others.
 fn forgotten_member(facts: &Facts, theirs: &MemberState) -> Option<Proof> {
     let both_serve = theirs.serving && facts.has_served && facts.has_leader;
-    if facts.knows_peer || !both_serve {
+    if facts.knows_peer || !both_serve || planted!(ForgottenMemberIgnored) {
         return None;
     }
     let has_passed_addition = theirs
@@ -91,6 +100,7 @@ mod tests {
     fn decide_with(change: impl FnOnce(&mut Facts, &mut MemberState)) -> Decision {
         let mut facts = Facts {
             peer: PEER,
+            place: Place::Usual,
             origin: Origin::with_lineage(5),
             has_left_peer: false,
             progress: OWN,

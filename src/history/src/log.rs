@@ -6,6 +6,7 @@
 //! A purged entry can't be compared. [Epochs](crate::epochs) outlast a purge, but a virtual machine that resumes with its
 //! memory begins none. So members also compare the newest batch that they have applied of each other.
 
+use quorate_planted::planted;
 use quorate_types::MemberId;
 use quorate_types::proto::quorate::peer::{AppliedEpochs, Fingerprint, LogId, MemberState, NewestBatch};
 
@@ -53,7 +54,7 @@ fn check_terms_and_batches(own: MemberId, ours: &Findings, peer: MemberId, their
 fn compare_content(ours: Option<u32>, theirs: Option<Fingerprint>) -> Relation {
     let Fingerprint { id, checksum } = theirs.unwrap_or_default();
     match (id, ours.zip(checksum)) {
-        (Some(_), Some((ours, theirs))) if ours == theirs => Relation::Same,
+        (Some(_), Some((ours, theirs))) if ours == theirs || planted!(ContentIgnored) => Relation::Same,
         (Some(id), Some(_)) => Relation::Forked(Proof::Content(id)),
         _ => Relation::Unknown(Missing::Entry),
     }
@@ -63,7 +64,7 @@ fn compare_content(ours: Option<u32>, theirs: Option<Fingerprint>) -> Relation {
 pub fn check_terms(committed: LogId, other: LogId) -> Result<(), Proof> {
     let is_too_early = other.term > committed.term && other.index <= committed.index;
     let is_too_late = other.term < committed.term && other.index >= committed.index;
-    if is_too_early || is_too_late {
+    if (is_too_early || is_too_late) && !planted!(TermsIgnored) {
         return Err(Proof::Terms { committed, other });
     }
     Ok(())
@@ -74,7 +75,7 @@ pub fn check_batches(member: MemberId, ours: Option<NewestBatch>, theirs: Option
     let lacks = |store: NewestBatch, other: NewestBatch| {
         store.applied_min >= other.applied_max && (store.boot, store.sequence) < (other.boot, other.sequence)
     };
-    match ours.zip(theirs) {
+    match ours.zip(theirs).filter(|_| !planted!(BatchesIgnored)) {
         Some((ours, theirs)) if lacks(ours, theirs) || lacks(theirs, ours) => Err(Proof::MissingBatch(member)),
         // A store has no record of a removed member, so a missing one proves nothing.
         _ => Ok(()),

@@ -3,9 +3,12 @@
 
 use quorate_types::proto::quorate::peer::refused::Reason;
 
+use crate::place::Place;
+
 /// The state of this member when a peer refuses it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Facts {
+    pub place: Place,
     /// This member has served or was restored, so it has data to lose.
     pub has_data: bool,
     pub is_restored: bool,
@@ -35,6 +38,8 @@ pub enum Stop {
 /// `None`: this member goes on, and retries the link.
 pub fn decide(reason: Reason, facts: Facts) -> Option<Stop> {
     match reason {
+        // The refusal may concern the original. The copy keeps its data, so that it can become a cluster of its own.
+        _ if facts.place == Place::Doubted => None,
         Reason::Removed if facts.prove_removal() => Some(Stop::Removed),
         Reason::OtherIncarnation if facts.prove_lost_disk() => Some(Stop::LostDisk),
         Reason::RolledBack | Reason::Diverged if facts.is_peer_serving && !facts.has_leader && facts.persists => {

@@ -41,6 +41,12 @@ pub enum Proof {
     ForgottenEntry { acknowledged: u64, last: u64 },
     #[error("the cluster serves with member {0}, which this member's data directory does not know")]
     ForgottenMember(MemberId),
+    #[error("their keys differ at revision {revision}")]
+    Keys { revision: i64 },
+    #[error("the same log entries have led to different revisions")]
+    Revisions,
+    #[error("their users or roles differ")]
+    Users,
 }
 
 /// The evidence that a comparison lacks.
@@ -56,6 +62,12 @@ pub enum Missing {
     Entry,
     /// The peer knows nothing that this data directory has done.
     Witness,
+    /// One side runs a release that does not compare etcd's databases.
+    Content,
+    /// One side has not sent the checksum for the other's revision yet.
+    Checksum,
+    /// One side has compacted the other's revision.
+    CommonRevision,
 }
 
 impl Relation {

@@ -1,6 +1,7 @@
 //! Detects that this member runs on an older copy of its disk, or in a virtual machine that was reset to a snapshot. It
 //! has then forgotten votes and acknowledged entries, and the cluster would skip its batches as repetitions.
 
+use quorate_planted::planted;
 use quorate_types::proto::quorate::peer::Witnessed;
 
 use crate::{Boot, Incarnation, Missing, Proof, Relation};
@@ -21,11 +22,11 @@ pub fn compare(own: Progress, witnessed: Option<Witnessed>) -> Relation {
         return Relation::Unknown(Missing::Witness);
     };
     let boot = Boot(witnessed.boot);
-    if boot > own.previous_boot && boot != own.boot {
+    if boot > own.previous_boot && boot != own.boot && !planted!(ForgottenBootIgnored) {
         Relation::Forked(Proof::ForgottenBoot)
-    } else if boot == own.boot && witnessed.sequence >= own.next_sequence {
+    } else if boot == own.boot && witnessed.sequence >= own.next_sequence && !planted!(ForgottenBatchIgnored) {
         Relation::Forked(Proof::ForgottenBatch)
-    } else if witnessed.index > own.last_index {
+    } else if witnessed.index > own.last_index && !planted!(ForgottenEntryIgnored) {
         Relation::Forked(Proof::ForgottenEntry {
             acknowledged: witnessed.index,
             last: own.last_index,

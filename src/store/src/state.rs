@@ -38,7 +38,8 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use quorate_types::proto::quorate::peer::NewestBatch;
+use quorate_types::proto::quorate::Ancestry;
+use quorate_types::proto::quorate::peer::{AppliedEpochs, NewestBatch};
 
 use crate::backend::disk::Location;
 use crate::backend::{self, Applied, Backend, RowId, SyncedLog};
@@ -180,6 +181,21 @@ impl Shared {
             applied_min,
             applied_max,
         })
+    }
+
+    pub fn applied_epochs(&self) -> AppliedEpochs {
+        // Read first, because apply records an epoch before it publishes the index and the revision of its entry.
+        let applied_index = self.applied_index();
+        let revision = self.revision();
+        let ancestry = Ancestry {
+            ancestors: Vec::new(),
+            epochs: self.tables.read().ancestry.get().epochs.clone(),
+        };
+        AppliedEpochs {
+            applied_index,
+            ancestry: Some(ancestry),
+            revision,
+        }
     }
 
     /// Makes what was applied visible to readers.

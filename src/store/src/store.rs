@@ -24,8 +24,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
+use quorate_types::proto::quorate::Standby;
 use quorate_types::proto::quorate::peer::{AppliedEpochs, NewestBatch};
-use quorate_types::proto::quorate::{Ancestry, Standby};
 use quorate_types::{ClusterId, LeaseId, Lineage, MemberId, Revision};
 
 use crate::backend::{self, Applied, Durable, Format, Sizes, SyncedLog};
@@ -190,17 +190,7 @@ impl Store {
     }
 
     pub fn applied_epochs(&self) -> AppliedEpochs {
-        let shared = self.root.current.load();
-        // Read first, because apply records an epoch before it publishes the index of its entry.
-        let applied_index = shared.applied_index();
-        let ancestry = Ancestry {
-            ancestors: Vec::new(),
-            epochs: shared.tables.read().ancestry.get().epochs.clone(),
-        };
-        AppliedEpochs {
-            applied_index,
-            ancestry: Some(ancestry),
-        }
+        self.root.current.load().applied_epochs()
     }
 
     /// Whether the batch was applied, or can never be applied because a newer batch of its member was.

@@ -2,11 +2,12 @@
 
 use super::Error;
 use super::small_file;
+use quorate_history::lineage::History;
 use quorate_os::atomic_file;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, Lineage, MemberId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -33,30 +34,6 @@ impl Record {
     /// from the leader.
     pub(crate) fn began_with_data(&self) -> bool {
         self.history.is_restored() && matches!(self.origin, InitialMembers::Founded(_))
-    }
-}
-
-/// Which history of writes the data belong to. The cluster id does not tell, because it follows from flags alone.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
-    /// `None` until the member has served, and in a cluster that an earlier release has founded.
-    pub lineage: Option<Lineage>,
-    /// A hash of the data with which this founder began. Raft assumes that it is equal on all founders. `None` for a
-    /// member that was added later, because it gets all data from a leader. All members of a converted cluster have the
-    /// number of that conversion.
-    pub base: Option<u64>,
-    /// The members from which this one has forked. They may report no lineage, so they are known by their ids.
-    pub forked_from: BTreeSet<u64>,
-    /// A forced start has begun. Each start continues it until the other members have been removed.
-    pub forcing: bool,
-}
-
-impl History {
-    /// The base of founders that began without data.
-    pub const EMPTY_BASE: u64 = 1;
-
-    pub fn is_restored(&self) -> bool {
-        self.base.is_some_and(|base| base != Self::EMPTY_BASE)
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_types::proto::quorate::peer::NewestBatch;
+use quorate_types::proto::quorate::peer::{AppliedEpochs, NewestBatch};
 
 use super::load::{Restored, expected_bytes};
 use super::new_file::Slot;
@@ -151,6 +151,10 @@ impl Received {
     /// See [`crate::Store::newest_batch`].
     pub fn newest_batch(&self, member: u64) -> Option<NewestBatch> {
         self.restored.shared.newest_batch(member)
+    }
+
+    pub fn applied_epochs(&self) -> AppliedEpochs {
+        self.restored.shared.applied_epochs()
     }
 
     /// Gives the file the store's name, for the next process that opens the store. This one must have closed it:

@@ -88,7 +88,7 @@ impl MemDisk {
         Self::crashable_with(Vec::new())
     }
 
-    fn crashable_with(image: Vec<u8>) -> Self {
+    pub(super) fn crashable_with(image: Vec<u8>) -> Self {
         let disk = Self::with_image(image.clone());
         disk.state().platter = Some(Replay::new(image));
         disk

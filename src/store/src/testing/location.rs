@@ -59,6 +59,14 @@ impl MemLocation {
         location
     }
 
+    /// An independent, crashable copy with all written bytes.
+    pub fn fork(&self) -> Self {
+        let location = Self::crashable();
+        let image = self.state().current.as_ref().map(MemDisk::image);
+        location.state().current = image.map(MemDisk::crashable_with);
+        location
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock()
     }

@@ -1,5 +1,5 @@
-//! Deliberate bugs of the store, of Raft and of backups, one at a time, to verify that the searches find them. Only the
-//! feature `planted`, which tests enable, can plant one. Without it, the compiler removes them.
+//! Deliberate bugs of the store, of Raft, of the handshake and of backups, one at a time, to verify that the searches
+//! find them. Only the feature `planted`, which tests enable, can plant one. Without it, the compiler removes them.
 
 use std::cell::Cell;
 
@@ -7,7 +7,7 @@ use std::cell::Cell;
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {
-        $crate::planted_bugs::is($crate::planted_bugs::Bug::$bug)
+        $crate::is($crate::Bug::$bug)
     };
 }
 
@@ -72,6 +72,38 @@ pub enum Bug {
     FoundedFromPartialResponse,
     /// A member founds a cluster although it expects an existing one.
     ExpectedIdIgnored,
+    /// Founders that were restored from different snapshots link.
+    BaseIgnored,
+    /// Members of different lineages link.
+    LineageIgnored,
+    /// The survivor of a forced start links with a member that it has left, if that reports no lineage.
+    LeftPeerLinked,
+    /// A member continues although a peer has seen a start of it that it does not know.
+    ForgottenBootIgnored,
+    /// A member continues although a peer has seen a batch of its process that it does not know.
+    ForgottenBatchIgnored,
+    /// A member continues although its log lacks an entry that it has acknowledged.
+    ForgottenEntryIgnored,
+    /// A member keeps a quorum of its own although the cluster has grown since its data were copied.
+    ForgottenMemberIgnored,
+    /// Members don't compare their epochs.
+    EpochsIgnored,
+    /// Members don't compare the revision at which an epoch has ended.
+    EpochEndIgnored,
+    /// Members don't compare the terms of committed entries.
+    TermsIgnored,
+    /// Members don't compare the checksums of entries.
+    ContentIgnored,
+    /// Members don't compare their newest batches.
+    BatchesIgnored,
+    /// A follower does not compare an append with its log.
+    AppendUnchecked,
+    /// A follower does not compare a snapshot with its store.
+    SnapshotUnchecked,
+    /// A directory that has started under other URLs acts for its member before a peer has reached it.
+    PlaceIgnored,
+    /// A member admits a second process of a peer while it reaches the first.
+    SecondProcessAdmitted,
     /// A backup takes two clusters with the same revision for the same history.
     RevisionIsIdentity,
     /// A backup accepts an unrelated cluster.
