@@ -8,7 +8,6 @@
 //! * [`dial`] — opens every connection to a peer;
 //! * [`link`] — keeps links to all other members open: the network that consensus uses;
 //! * [`outgoing_lane`] — one lane of a link, on the requesting side; `outgoing_connection` — one connection of a lane;
-//! * [`handshake`] — what members compare before they exchange votes or entries, and what follows from a refusal;
 //! * [`send_snapshot`], [`receive_snapshot`] — transfer of a snapshot; `snapshot_slot` — one at a time;
 //!   `transfer_priority` — what it may take from the clients;
 //! * `serve` — an incoming connection; `responder` — one stream of it; [`incoming_state`] — their shared state;
@@ -19,7 +18,6 @@
 
 pub mod dial;
 pub mod frames;
-pub mod handshake;
 pub mod incoming_state;
 mod incoming_streams;
 pub mod link;

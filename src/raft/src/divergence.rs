@@ -12,8 +12,8 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use quorate_history::log::{self, Findings, check_batches, check_terms};
-use quorate_history::{Proof, Relation};
-use quorate_store::{Received, Store};
+use quorate_history::{Proof, Relation, epochs};
+use quorate_store::{Received, Store, planted};
 use quorate_types::MemberId;
 use quorate_types::proto::quorate::peer::{self as pb, Fingerprint, MemberState};
 use quorate_wal::{LogPos, Wal};
@@ -60,16 +60,26 @@ impl OwnLog<'_> {
 
     /// Compares a leader's snapshot, which ends with the entry `last`, with what is committed here.
     pub(crate) fn check_snapshot(self, snapshot: &Received, last: LogId) -> Result<(), Proof> {
+        if planted!(SnapshotUnchecked) {
+            return Ok(());
+        }
         check_terms(to_message(self.committed()), to_message(to_pos(last)))?;
         for member in self.store.members() {
             let ours = self.store.newest_batch(member.id);
             check_batches(MemberId(member.id), ours, snapshot.newest_batch(member.id))?;
         }
-        Ok(())
+        match epochs::compare(&self.store.applied_epochs(), &snapshot.applied_epochs()) {
+            Relation::Forked(proof) => Err(proof),
+            // A new member has no epochs, and needs the snapshot.
+            Relation::Same | Relation::Behind | Relation::Unknown(_) => Ok(()),
+        }
     }
 
     /// Compares an append with this log. Reads entries only if the leader sends some that this member has already.
     pub(crate) fn check_append(self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), AppendError> {
+        if planted!(AppendUnchecked) {
+            return Ok(());
+        }
         let committed = to_message(self.committed());
         let ids = request.entries.iter().map(|entry| entry.log_id);
         for id in request.prev_log_id.into_iter().chain(ids).chain(request.leader_commit) {

@@ -10,6 +10,7 @@
 //!
 //! The modules form layers. Each imports only modules that are listed below it.
 //!
+//! * [`handshake`] — what members compare before they exchange votes or entries, and what follows from a refusal;
 //! * [`node`] — starts and stops all parts, runs the background tasks, and handles peers' requests;
 //! * [`divergence`] — detects that another member's log contradicts this member's;
 //! * [`offline`] — applies the log of a stopped member without raft;
@@ -38,6 +39,7 @@ pub mod divergence;
 mod feature_levels;
 pub mod founding;
 mod handle;
+pub mod handshake;
 mod leader_policy;
 pub mod leadership;
 pub mod lessor;

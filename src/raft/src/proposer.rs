@@ -275,6 +275,12 @@ impl Proposer {
         self.sequence.load(Ordering::Relaxed)
     }
 
+    /// Lets a simulation play a virtual machine that resumes with its memory.
+    #[cfg(feature = "testing")]
+    pub fn resume_at(&self, sequence: u64) {
+        self.sequence.store(sequence, Ordering::Relaxed);
+    }
+
     /// Waits until the log has room for a batch. The commands were accepted when the disk may still have had room. An
     /// entry that does not fit would end the node. This batch is not handed over yet, so it can wait, and can be
     /// refused with certainty.

@@ -8,7 +8,7 @@ use crate::readers::Readers;
 use crate::request_limits::RequestLimits;
 use crate::tenants::Tenants;
 use quorate_cluster::bootstrap::Identity;
-use quorate_cluster::peer::handshake::Handshake;
+use quorate_raft::handshake::Handshake;
 use quorate_raft::proposer::Proposed;
 use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};

@@ -14,6 +14,7 @@
 //! * [`observers`] — registers the metrics;
 //! * [`start_consensus`] — opens the files and starts consensus; [`pending_open`] — handles a stop while the files are
 //!   being opened;
+//! * [`start_handshake`] — connects the handshake to the data directory and the settings;
 //! * [`bootstrap_client`] — the requests of a member before it has data;
 //! * [`publish`] — publishes this member to the cluster; [`require_auth`] — enables authentication;
 //! * [`watch_hub`] — starts the watch hub, drives its timers and logs its errors;
@@ -40,6 +41,7 @@ mod serve;
 mod shutdown;
 mod start_consensus;
 mod start_frontend;
+mod start_handshake;
 mod start_member;
 mod stop_signals;
 mod stop_wait;

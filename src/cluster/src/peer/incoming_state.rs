@@ -1,9 +1,9 @@
 //! The state that all incoming peer connections share, and the check of a peer's hello.
 
-use super::handshake::Handshake;
 use super::incoming_streams::IncomingStreams;
 use super::reverse_streams::Offers;
 use super::snapshot_slot::SnapshotSlot;
+use quorate_raft::handshake::{Handshake, Route};
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{Reason, Response};
 use quorate_telemetry::latency::conditions::Conditions;
@@ -47,31 +47,25 @@ impl PeerPort {
     }
 
     /// Returns the welcome for a peer that may open a link.
-    pub(super) fn admit(&self, hello: &pb::Hello, state: Option<pb::MemberState>) -> Result<Response, pb::Refused> {
+    pub(super) fn admit(
+        &self,
+        hello: &pb::Hello,
+        state: Option<&pb::MemberState>,
+        route: Route,
+    ) -> Result<Response, pb::Refused> {
         let (service, handshake) = self.running()?;
-        let admitted = service.admit(hello);
-        // The lineage comes first, because the members table says nothing about a member of another history.
-        if !admitted.as_ref().is_err_and(is_other_cluster) {
-            handshake.check(hello.from, state.as_ref())?;
-        }
-        admitted.map(|()| service.welcome())
+        handshake.admit(service, hello, state, route)
     }
 
     /// Wraps a response to a peer, with this member's state where the protocol has it.
     pub(super) fn response(&self, peer: u64, number: u64, body: Response) -> pb::Response {
-        let has_state = match &body {
-            Response::Welcome(_) | Response::Pong(_) => true,
-            Response::Refused(refused) => refused.reason() != Reason::Malformed,
-            _ => false,
-        };
-        let state = has_state.then(|| match self.running.get() {
-            Some((_, handshake)) if matches!(body, Response::Welcome(_)) => handshake.greeting_for(peer),
-            Some((_, handshake)) => handshake.state_for(peer),
-            None => Box::new(pb::MemberState {
+        let state = match self.running.get() {
+            Some((_, handshake)) => handshake.state_with(peer, &body),
+            None => Some(Box::new(pb::MemberState {
                 opening: self.has_data.load(Ordering::Relaxed),
                 ..Default::default()
-            }),
-        });
+            })),
+        };
         // The leader may have to explain a write before its next ping.
         let has_delays = matches!(body, Response::Pong(_)) || self.conditions.disk.was_last_sync_slow();
         let delays = has_delays.then(|| Box::new(self.conditions.delays()));
@@ -94,9 +88,4 @@ impl PeerPort {
             text: "this member is not ready yet".to_owned(),
         })
     }
-}
-
-/// Whether the refused peer does not even share the protocol and the cluster id.
-fn is_other_cluster(refused: &pb::Refused) -> bool {
-    matches!(refused.reason(), Reason::OtherProtocol | Reason::OtherCluster)
 }

@@ -1,20 +1,13 @@
 //! This member as its outgoing peer connections see it.
 
-use super::handshake::Handshake;
 use super::incoming_state::PeerPort;
+use quorate_raft::handshake::Handshake;
 use quorate_raft::peer::PROTOCOL;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::exits::PeerExits;
 use quorate_types::proto::quorate::peer::Hello;
 use std::path::PathBuf;
 use std::sync::Arc;
-
-/// Whether a member may have a data directory of this incarnation. A member whose directory was wiped has lost votes
-/// and entries that the cluster counts on, but would respond as if it had them.
-pub type IsKnown = Arc<dyn Fn(u64, u64) -> bool + Send + Sync>;
-
-/// The feature level that the cluster's log needs by now.
-pub type NeededLevel = Arc<dyn Fn() -> u32 + Send + Sync>;
 
 /// The identity that this member sends on every connection.
 pub struct LocalMember {
@@ -27,8 +20,6 @@ pub struct LocalMember {
     /// Its priority for leadership.
     pub priority: u32,
     pub handshake: Arc<Handshake>,
-    pub is_known: IsKnown,
-    pub needed_level: NeededLevel,
     /// Responds to requests on connections that this member opened, and holds the streams that peers offer for
     /// requests.
     pub port: PeerPort,

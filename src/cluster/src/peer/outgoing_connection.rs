@@ -2,13 +2,13 @@
 
 use super::dial::{NO_HTTP2, PeerStream};
 use super::frames::{self, Reader};
-use super::handshake::Handshake;
 use super::local_member::LocalMember;
 use super::protocol::{LINK_PATH, NO_RESPONSE, PING_INTERVAL, open_call};
 use super::reverse_requests;
 use super::reverse_streams::Offered;
 use bytes::{Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
+use quorate_raft::handshake::{CheckedLink, Handshake, Route};
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::{Lane, PeerError, Reason, Request, Response};
 use quorate_telemetry::latency::conditions::Conditions;
@@ -72,13 +72,6 @@ pub(super) enum SessionEnd {
     Status(http::StatusCode),
     #[error("{}", .0.text)]
     Refused(pb::Refused),
-    #[error(
-        "it restarted with another data directory and lost what it had acknowledged: remove the member and add it \
-         again"
-    )]
-    OtherIncarnation,
-    #[error("it runs an older version, which can't apply what this cluster uses by now: upgrade it")]
-    OlderVersion,
     #[error("it sent an unexpected message")]
     Protocol,
     #[error("it closed the connection")]
@@ -145,6 +138,29 @@ pub(super) struct Session {
     idle_timeout: Duration,
 }
 
+/// A session that has passed the handshake. No other one carries requests.
+pub(super) struct CheckedSession {
+    session: Session,
+    link: CheckedLink,
+}
+
+impl CheckedSession {
+    /// Lets the peer send requests on this connection, too.
+    pub fn offer(&mut self, local: &LocalMember, lane: Lane, calls: SendRequest<Bytes>) {
+        let offer = reverse_requests::offer(local.port.clone(), lane, local.hello(self.session.to), calls);
+        self.session._offer = Some(AbortOnDropHandle::new(tokio::spawn(offer)));
+    }
+
+    /// The token that ends this session; `None` unless the peer opened the connection.
+    pub fn replaced(&self) -> Option<CancellationToken> {
+        self.session.closing.as_ref().map(|(closing, _)| closing.clone())
+    }
+
+    pub async fn run(self, calls: mpsc::UnboundedReceiver<Call>) -> SessionEnd {
+        self.session.run(&self.link, calls).await
+    }
+}
+
 impl Session {
     /// Begins a session on a new connection to the peer. The second returned value can begin further calls on it.
     pub async fn open(
@@ -163,12 +179,6 @@ impl Session {
         let mut session = Self::on(Some(connection), requests, Responses::Waiting(response), options);
         session.has_received = has_received;
         Ok((session, calls))
-    }
-
-    /// Lets the peer send requests on this connection, too.
-    pub fn offer(&mut self, local: &LocalMember, lane: Lane, calls: SendRequest<Bytes>) {
-        let offer = reverse_requests::offer(local.port.clone(), lane, local.hello(self.to), calls);
-        self._offer = Some(AbortOnDropHandle::new(tokio::spawn(offer)));
     }
 
     fn on(
@@ -209,11 +219,6 @@ impl Session {
         session
     }
 
-    /// The token that ends this session; `None` unless the peer opened the connection.
-    pub fn replaced(&self) -> Option<CancellationToken> {
-        self.closing.as_ref().map(|(closing, _)| closing.clone())
-    }
-
     fn queue_request(&mut self, request: Request) -> u64 {
         self.number += 1;
         self.queue_numbered(self.number, request);
@@ -229,8 +234,30 @@ impl Session {
         frames::put(&mut self.out, &request);
     }
 
+    pub async fn greet(mut self, hello: pb::Hello) -> Result<CheckedSession, SessionEnd> {
+        let response = self.send_hello(hello).await?;
+        let state = response.state.as_deref();
+        let route = match self.connection {
+            Some(_) => Route::Dialled,
+            None => Route::Reverse,
+        };
+        match response.body {
+            Some(Response::Welcome(welcome)) => {
+                let link = self.handshake.welcomed(self.to, &welcome, state, route);
+                let link = link.map_err(SessionEnd::Refused)?;
+                self.clocks.record(self.to, welcome.now);
+                Ok(CheckedSession { session: self, link })
+            }
+            Some(Response::Refused(refused)) => {
+                self.handshake.refused(self.to, state, &refused);
+                Err(SessionEnd::Refused(refused))
+            }
+            _ => Err(SessionEnd::Protocol),
+        }
+    }
+
     /// Sends the hello, and waits for its response.
-    pub async fn greet(&mut self, hello: pb::Hello) -> Result<pb::Response, SessionEnd> {
+    async fn send_hello(&mut self, hello: pb::Hello) -> Result<pb::Response, SessionEnd> {
         self.queue_request(Request::Hello(hello));
         std::future::poll_fn(|cx| {
             self.flush()?;
@@ -295,8 +322,8 @@ impl Session {
         }
     }
 
-    pub async fn run(mut self, mut calls: mpsc::UnboundedReceiver<Call>) -> SessionEnd {
-        let ended = std::future::poll_fn(|cx| match self.poll(cx, &mut calls) {
+    async fn run(mut self, link: &CheckedLink, mut calls: mpsc::UnboundedReceiver<Call>) -> SessionEnd {
+        let ended = std::future::poll_fn(|cx| match self.poll(cx, link, &mut calls) {
             Ok(()) => Poll::Pending,
             Err(ended) => Poll::Ready(ended),
         })
@@ -319,7 +346,12 @@ impl Session {
         ended
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>, calls: &mut mpsc::UnboundedReceiver<Call>) -> Result<(), SessionEnd> {
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &CheckedLink,
+        calls: &mut mpsc::UnboundedReceiver<Call>,
+    ) -> Result<(), SessionEnd> {
         loop {
             while self.out.len() < WRITE_BYTES
                 && let Poll::Ready(Some(call)) = calls.poll_recv(cx)
@@ -351,7 +383,7 @@ impl Session {
             while let Poll::Ready(response) = self.poll_response(cx) {
                 let response = response?;
                 self.last_contact = Instant::now();
-                self.handle_response(response)?;
+                self.handle_response(link, response)?;
             }
             self.count_received();
             self.poll_connection(cx)?;
@@ -387,14 +419,11 @@ impl Session {
         round_trip.inspect(|took| self.metrics.round_trip(*took))
     }
 
-    fn handle_response(&mut self, response: pb::Response) -> Result<(), SessionEnd> {
+    fn handle_response(&mut self, link: &CheckedLink, response: pb::Response) -> Result<(), SessionEnd> {
         let body = response.body.ok_or(SessionEnd::Protocol)?;
         let delays = response.delays.map(|delays| *delays);
         if let Response::Pong(pong) = body {
-            // The lineage may have been unknown at the hello, and a copy of this member may have started since.
-            let state = response.state.as_deref();
-            self.handshake.check(self.to, state).map_err(SessionEnd::Refused)?;
-            self.handshake.record(self.to, state, None);
+            link.pong(response.state.as_deref()).map_err(SessionEnd::Refused)?;
             self.clocks.record(self.to, pong.now);
             let round_trip = self.record_pong(response.number);
             self.conditions.heard_from(self.to, round_trip, delays);

@@ -15,13 +15,11 @@
 
 use super::dial::Dialer;
 use super::local_member::LocalMember;
-use super::outgoing_connection::{Call, Session, SessionEnd, SessionOptions};
+use super::outgoing_connection::{Call, CheckedSession, Session, SessionEnd, SessionOptions};
 use parking_lot::Mutex;
-use quorate_raft::peer::{self, Reason, Response};
+use quorate_raft::peer::{self, Reason};
 use quorate_runtime::tls::Alpn;
-use quorate_store::command::FIRST_LEVEL;
 use quorate_telemetry::metrics::peers::Peer;
-use quorate_types::proto::quorate::peer::{MemberState, Refused, Welcome};
 use quorate_types::{Backoff, Url};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -99,6 +97,7 @@ pub struct Lane {
 impl Lane {
     /// Keeps the connection open until the future is dropped.
     pub async fn run(mut self) {
+        self.local.handshake.attached().await;
         let mut backoff = BACKOFF;
         let mut logged = BTreeSet::new();
         let mut attempt = 0;
@@ -220,9 +219,9 @@ impl Lane {
     async fn run_reverse(
         &mut self,
         attempt: &mut usize,
-        session: Session,
+        session: CheckedSession,
         replaced: &CancellationToken,
-    ) -> Result<Session, SessionEnd> {
+    ) -> Result<CheckedSession, SessionEnd> {
         if self.kind == peer::Lane::Control {
             info!(
                 peer = format_args!("{:x}", self.to),
@@ -247,76 +246,31 @@ impl Lane {
         Ok(dialled)
     }
 
-    async fn connect(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
+    async fn connect(&mut self, attempt: &mut usize) -> Result<CheckedSession, SessionEnd> {
         let offers = self.local.port.offers.clone();
         let to = self.to;
         let kind = self.kind;
         let offered = tokio::select! {
             dialled = self.dial(attempt) => match dialled {
                 Ok(session) => return Ok(session),
-                Err(ended @ (SessionEnd::Refused(_) | SessionEnd::OtherIncarnation | SessionEnd::OlderVersion)) => return Err(ended),
+                Err(ended @ SessionEnd::Refused(_)) => return Err(ended),
                 Err(ended) => offers.take(to, kind).ok_or(ended)?,
             },
             offered = offers.wait(to, kind, REVERSE_DELAY) => offered,
         };
-        let mut session = Session::reverse(offered, self.session_options());
-        let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, self.greet(&mut session)).await;
-        welcomed.unwrap_or(Err(SessionEnd::TimedOut)).map(|()| session)
+        let session = Session::reverse(offered, self.session_options());
+        let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, session.greet(self.local.hello(to))).await;
+        welcomed.unwrap_or(Err(SessionEnd::TimedOut))
     }
 
-    async fn greet(&self, session: &mut Session) -> Result<(), SessionEnd> {
-        let handshake = &self.local.handshake;
-        let response = session.greet(self.local.hello(self.to)).await?;
-        let state = response.state.as_deref();
-        match response.body {
-            Some(Response::Welcome(welcome)) => {
-                let accepted = self.accept(&welcome, state);
-                // Often only one of the two members can compare the logs, so its finding counts like the peer's.
-                if let Err(SessionEnd::Refused(refused)) = &accepted
-                    && refused.reason() == Reason::Diverged
-                {
-                    handshake.refused(self.to, state, refused);
-                    return accepted;
-                }
-                // It has no reason code, because the refusal is this member's and proves nothing against it.
-                let refusal = accepted.as_ref().err().map(|ended| Refused {
-                    text: ended.to_string(),
-                    ..Refused::default()
-                });
-                handshake.record(self.to, state, refusal);
-                accepted
-            }
-            Some(Response::Refused(refused)) => {
-                handshake.refused(self.to, state, &refused);
-                Err(SessionEnd::Refused(refused))
-            }
-            _ => Err(SessionEnd::Protocol),
-        }
-    }
-
-    fn accept(&self, welcome: &Welcome, state: Option<&MemberState>) -> Result<(), SessionEnd> {
-        self.local
-            .handshake
-            .check(self.to, state)
-            .map_err(SessionEnd::Refused)?;
-        if welcome.level.max(FIRST_LEVEL) < (self.local.needed_level)() {
-            return Err(SessionEnd::OlderVersion);
-        }
-        if !(self.local.is_known)(self.to, welcome.incarnation) {
-            return Err(SessionEnd::OtherIncarnation);
-        }
-        self.local.clocks.record(self.to, welcome.now);
-        Ok(())
-    }
-
-    async fn dial(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
+    async fn dial(&mut self, attempt: &mut usize) -> Result<CheckedSession, SessionEnd> {
         self.urls.mark_unchanged();
         *attempt += 1;
         let url = self.url(*attempt).ok_or(SessionEnd::NoUrl)?;
         let io = self.dialer.dial_for(&url, Alpn::H2).await?;
         let welcomed = async {
-            let (mut session, calls) = Session::open(io, self.session_options()).await?;
-            self.greet(&mut session).await?;
+            let (session, calls) = Session::open(io, self.session_options()).await?;
+            let mut session = session.greet(self.local.hello(self.to)).await?;
             // Offer the connection only now, because the peer would rely on it although the hello may still fail.
             session.offer(&self.local, self.kind, calls);
             Ok(session)

@@ -12,6 +12,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use prost::Message;
+use quorate_raft::handshake::Route;
 use quorate_raft::peer::{APPENDS_MAX, BoxFuture, Reason, Request, Response};
 use quorate_telemetry::metrics::peers::Peer;
 use quorate_types::proto::quorate::peer as pb;
@@ -29,9 +30,9 @@ const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// Deferred responses are written once they take this many bytes, or with the next pong.
 const DEFERRED_BYTES_MAX: usize = 1 << 10;
 
-/// Responds to the requests of one stream until it ends.
+/// Responds to the requests on a connection that this member has opened, until their stream ends.
 pub(super) async fn run(port: PeerPort, requests: RecvStream, responses: h2::SendStream<Bytes>) {
-    let mut link = Responder::on(port, requests, responses);
+    let mut link = Responder::on(port, Route::Reverse, requests, responses);
     std::future::poll_fn(|cx| {
         loop {
             match link.poll(cx) {
@@ -53,6 +54,7 @@ pub(super) enum Progress {
 /// One stream of requests and its responses.
 pub(super) struct Responder {
     port: PeerPort,
+    route: Route,
     reader: Reader,
     responses: h2::SendStream<Bytes>,
     /// `None` until the peer's hello was accepted.
@@ -74,14 +76,15 @@ pub(super) struct Responder {
 impl Responder {
     pub(super) fn open(port: PeerPort, body: RecvStream, respond: &mut SendResponse<Bytes>) -> Option<Self> {
         let responses = respond.send_response(head(), false).ok()?;
-        Some(Self::on(port, body, responses))
+        Some(Self::on(port, Route::Dialled, body, responses))
     }
 
-    fn on(port: PeerPort, requests: RecvStream, responses: h2::SendStream<Bytes>) -> Self {
+    fn on(port: PeerPort, route: Route, requests: RecvStream, responses: h2::SendStream<Bytes>) -> Self {
         let mut keepalives = interval(PING_INTERVAL);
         keepalives.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             port,
+            route,
             reader: Reader::new(requests),
             responses,
             hello: None,
@@ -205,7 +208,7 @@ impl Responder {
         let number = request.number;
         let bytes = request.encoded_len();
         let (peer, response) = match (&self.hello, request.body) {
-            (None, Some(Request::Hello(hello))) => (hello.from, self.greet(hello, request.state.map(|state| *state))),
+            (None, Some(Request::Hello(hello))) => (hello.from, self.greet(hello, request.state.as_deref())),
             (Some(hello), Some(request)) => {
                 let hello = hello.clone();
                 let port = self.port.clone();
@@ -235,8 +238,8 @@ impl Responder {
         frames::put(&mut self.out, &self.port.response(peer, number, response));
     }
 
-    fn greet(&mut self, hello: pb::Hello, state: Option<pb::MemberState>) -> Response {
-        match self.port.admit(&hello, state) {
+    fn greet(&mut self, hello: pb::Hello, state: Option<&pb::MemberState>) -> Response {
+        match self.port.admit(&hello, state, self.route) {
             Ok(welcome) => {
                 self.peer = Some(self.port.metrics.peer(hello.from));
                 self._counted = Some(self.port.streams.open(hello.from));

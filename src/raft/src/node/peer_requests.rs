@@ -62,9 +62,7 @@ impl Service {
     /// Whether the sender of this hello may talk to this member. Checked first on every link, and again for every
     /// request, because members can be removed meanwhile.
     pub fn admit(&self, hello: &pb::Hello) -> Result<(), Refusal> {
-        self.check_sender(hello, false)?;
-        self.shared.priorities.report(hello.from, hello.priority);
-        Ok(())
+        self.check_sender(hello, false)
     }
 
     /// `is_request`: the sender has continued after the welcome, so its data directory counts from now on. A hello
@@ -165,7 +163,9 @@ impl Service {
         if let Err(refused) = self.check_sender(from, true) {
             return Response::Refused(refused);
         }
+        // Not at the hello, because that may come from a copy of the member.
         self.shared.levels.report(from.from, from.level);
+        self.shared.priorities.report(from.from, from.priority);
         match self.dispatch(from, request, is_awaited).await {
             Ok(response) => response,
             Err(refused) => Response::Refused(refused),

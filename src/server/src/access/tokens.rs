@@ -18,8 +18,8 @@ use quorate_types::Error;
 use self::jwt::WebTokens;
 use self::simple::{ClusterContext, SimpleTokens};
 use super::sessions::{Session, Sessions};
-use quorate_cluster::peer::handshake::Handshake;
 use quorate_config::AuthToken;
+use quorate_raft::handshake::Handshake;
 
 #[cfg(any(test, feature = "testing"))]
 pub use self::jwt::properties as jwt_properties;

@@ -9,16 +9,20 @@
 //! identity file, each start continues the steps, with or without the flag. The other members are of another lineage
 //! from then on. They keep their data, because they may have writes that the survivor lacks.
 
+use super::start_handshake::texts;
 use super::stop_signals::StopReason;
 use crate::member::Member;
 use anyhow::{Context, bail};
-use quorate_cluster::peer::handshake::Contact;
+use quorate_config::Config;
 use quorate_datadir::DataDir;
+use quorate_history::place::Place;
+use quorate_raft::handshake::Contact;
 use quorate_raft::log_store::force_sole_voter;
+use quorate_raft::peer::Reason;
 use quorate_store::command::Command;
 use quorate_store::{Applied, Store};
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::{MemberPromote, MemberRemove};
+use quorate_types::proto::quorate::{MemberPromote, MemberRemove, MemberUpdate};
 use quorate_wal::{LogPos, Wal};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,9 +89,10 @@ async fn wait_for_objection(member: &Member) -> Option<String> {
     let mut left = (member.limits.election_timeout * elections).max(WAIT_MIN);
     warn!(timeout = ?left, "--force-new-cluster: waiting whether a quorum responds");
     loop {
-        let is_one_opening = member.handshake.contacts().values().any(|peer| peer.state.opening);
+        let is_undecided = |peer: &Contact| peer.state.opening || questions_place(member, peer);
+        let is_one_undecided = member.handshake.contacts().values().any(is_undecided);
         let objection = objection(member);
-        if objection.is_some() || left.is_zero() && !is_one_opening {
+        if objection.is_some() || left.is_zero() && !is_one_undecided {
             return objection;
         }
         // Polls are counted, because a process that was paused has had no chance to receive its peers' responses.
@@ -96,9 +101,23 @@ async fn wait_for_objection(member: &Member) -> Option<String> {
     }
 }
 
+/// Whether this peer reaches another process of this member, which may be an original or a former one.
+fn questions_place(member: &Member, peer: &Contact) -> bool {
+    let is_refused = peer
+        .refusal
+        .as_ref()
+        .is_some_and(|refusal| refusal.reason() == Reason::Copy);
+    is_refused && member.handshake.place() == Place::Usual
+}
+
 fn objection(member: &Member) -> Option<String> {
+    // The peers that respond to a copy are those of its original.
+    if member.handshake.place() == Place::Doubted {
+        return None;
+    }
     let own = member.id.0;
     let mut peers = member.handshake.contacts();
+    peers.retain(|_, peer| !questions_place(member, peer));
     if let Some((id, _)) = peers.iter().find(|(_, peer)| peer.state.serving) {
         return Some(format!(
             "a cluster with a quorum serves at the peer URL of member {}",
@@ -156,7 +175,7 @@ pub(super) fn become_sole_voter(wal: &Wal, store: &Store, member: MemberId) -> a
 }
 
 /// Removes the other members. Called when this member leads, before it serves peers or clients.
-pub(super) async fn finish(member: &Arc<Member>) -> anyhow::Result<()> {
+pub(super) async fn finish(member: &Arc<Member>, config: &Config) -> anyhow::Result<()> {
     // The end of the log may have added members.
     member.handshake.lineage.fork(others(member), true)?;
     let own = member.id.0;
@@ -175,6 +194,12 @@ pub(super) async fn finish(member: &Arc<Member>) -> anyhow::Result<()> {
             name = other.name,
             "removed a lost member"
         );
+    }
+    // Otherwise the members that join a copy would dial its original.
+    if member.handshake.place() == Place::Doubted {
+        let peer_urls = texts(&config.initial_advertise_peer_urls);
+        apply(member, Command::MemberUpdate(MemberUpdate { id: own, peer_urls })).await?;
+        member.handshake.confirm_place();
     }
     DataDir::set_forced(&member.data_dir, true)?;
     DataDir::set_rolled_back(&member.data_dir, false)?;

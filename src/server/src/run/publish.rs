@@ -1,15 +1,17 @@
 //! Publishes this member to the cluster: founders write the replicated member table, and each member adds its name and
 //! client URLs to its row. Clients are served only afterwards, so no client is served before the cluster has a quorum.
 
+use super::start_handshake::texts;
 use super::stop_signals::StopReason;
 use crate::api::ops::node_state::State;
 use crate::member::Member;
 use anyhow::Context;
 use quorate_cluster::bootstrap::startup_status::{DiskLoss, Stage, StartupStatus};
 use quorate_config::{ClusterState, Config};
+use quorate_history::place::Place;
 use quorate_store::command::Command;
 use quorate_types::proto::quorate::MemberPublish;
-use quorate_types::{Code, Error, Lineage, MemberId, Status};
+use quorate_types::{Code, Error, Status};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,7 +33,8 @@ pub(super) async fn publish(
         if !is_retryable(&error) {
             return Err(anyhow::anyhow!(error.message)).context("wait for a leader");
         }
-        warn!(error = %error.message, "no leader is reachable yet; waiting");
+        let advice = (member.handshake.place() == Place::Doubted).then(|| member.handshake.advice_for_copy());
+        warn!(error = %error.message, advice, "no leader is reachable yet; waiting");
         state.publish_startup_status(StartupStatus {
             reasons: vec![format!("no leader is reachable yet: {}", error.message)],
             ..starting()
@@ -49,7 +52,7 @@ pub(super) async fn publish(
             .await
             .context("initialize the cluster")?;
     }
-    let client_urls: Vec<String> = config.advertise_client_urls.iter().map(|url| url.raw.clone()).collect();
+    let client_urls = texts(&config.advertise_client_urls);
     let known = member.store.member(member.id);
     let same = known.is_some_and(|known| known.name == config.name && known.client_ur_ls == client_urls);
     let is_published = same && member.store.incarnation(member.id) == Some(member.incarnation);
@@ -67,7 +70,7 @@ pub(super) async fn publish(
             published => published.context("publish name and client URLs")?,
         }
     }
-    settle_lineage(member);
+    member.handshake.settle_lineage();
     info!("member-id" = %member.id, "cluster-id" = %member.cluster, name = config.name, "published local member to cluster");
     await_vote(member).await;
     Ok(ControlFlow::Continue(()))
@@ -82,19 +85,6 @@ async fn await_vote(member: &Member) {
     let vote = member.node.wait_for_vote(member.id.0);
     if tokio::time::timeout(member.limits.request_timeout, vote).await.is_err() {
         warn!("this member has no vote yet, because its log does not keep up; it serves as a learner until it does");
-    }
-}
-
-/// Records the lineage. A member that has none takes that of its leader, or of a peer that serves. Other peers may have
-/// been left behind by a forced start.
-fn settle_lineage(member: &Member) {
-    let of_peers = member.handshake.contacts().into_iter().find_map(|(id, peer)| {
-        let is_current =
-            member.node.leader() == Some(id) || peer.state.serving && member.store.member(MemberId(id)).is_some();
-        (is_current && peer.refusal.is_none() && peer.state.lineage != 0).then_some(peer.state.lineage)
-    });
-    if let Err(error) = member.handshake.lineage.settle(of_peers.map(Lineage)) {
-        warn!(%error, "could not record the lineage; the next start tries again");
     }
 }
 

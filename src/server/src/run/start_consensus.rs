@@ -4,7 +4,7 @@ use super::connection_limits::message_bytes_max;
 use super::failure::Failure;
 use super::observers::Observers;
 use super::stop_signals::{Reporter, StopReason};
-use super::{force_new_cluster, watch_hub};
+use super::{force_new_cluster, start_handshake, watch_hub};
 use crate::access::authentication::Users;
 use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
@@ -16,20 +16,19 @@ use anyhow::Context;
 use quorate_cluster::bootstrap::Prepared;
 use quorate_cluster::bootstrap::peers::id_and_urls;
 use quorate_cluster::peer::dial::Dialer;
-use quorate_cluster::peer::handshake::{Handshake, Verdict};
 use quorate_cluster::peer::incoming_state::PeerPort;
 use quorate_cluster::peer::link::{Links, PeerUrls};
-use quorate_cluster::peer::local_member::{IsKnown, LocalMember};
+use quorate_cluster::peer::local_member::LocalMember;
 use quorate_config::{ByteSize, ClusterState, Config};
 use quorate_datadir::open::{self, Files};
 use quorate_datadir::{DataDir, InitialMembers, convert};
 use quorate_raft::Node;
+use quorate_raft::handshake::Handshake;
 use quorate_raft::lessor::Monotonic;
 use quorate_raft::log_store::vote_for_self;
 use quorate_raft::node::RaftRuntime;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::exits::PeerExits;
-use quorate_raft::peer::incarnations::SeenIncarnations;
 use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::tls::ServerTls;
@@ -41,13 +40,13 @@ use quorate_store::watch::Hub;
 use quorate_store::{EventSink, Store};
 use quorate_telemetry::activity::Activity;
 use quorate_telemetry::metrics::operation_counts::Counts;
+use quorate_types::ClusterId;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate::ClusterInit;
-use quorate_types::{ClusterId, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 /// How often the log is checked for segments that can be purged.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -116,14 +115,7 @@ impl Starting {
         if record.history.forcing {
             force_new_cluster::become_sole_voter(&wal, &store, identity.member)?;
         }
-        let on_verdict = on_verdict(config, self.reporter.clone());
-        let handshake = Arc::new(Handshake::new(
-            prepared,
-            store.clone(),
-            wal.clone(),
-            config.election_timeout,
-            on_verdict,
-        ));
+        let handshake = start_handshake::start(config, prepared, &store, &wal, self.reporter.clone());
         let options = self.raft_options(prepared, &store, &handshake);
         let node = Node::start(self.threads, options, wal, store.clone(), applier)
             .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
@@ -223,7 +215,6 @@ impl Starting {
         let level = feature_level();
         // A command may take effect only as long as its caller can wait for it.
         let clocks = Arc::new(Clocks::new(identity.boot, config.request_timeout()));
-        let seen = SeenIncarnations::default();
         let exits = PeerExits::default();
         let network = Links::new(
             LocalMember {
@@ -234,11 +225,6 @@ impl Starting {
                 level,
                 priority: config.leader_priority,
                 handshake: handshake.clone(),
-                is_known: is_known(store.clone(), seen.clone()),
-                needed_level: {
-                    let store = store.clone();
-                    Arc::new(move || store.level())
-                },
                 port: self.peers.clone(),
                 clocks: clocks.clone(),
                 exits: exits.clone(),
@@ -273,7 +259,7 @@ impl Starting {
                 Arc::new(move |proof| handshake.step_aside(&proof.to_string()))
             },
             network: Arc::new(network),
-            seen,
+            seen: handshake.seen.clone(),
             exits,
             priority: config.leader_priority,
             clock: Arc::new(Monotonic::default()),
@@ -329,34 +315,6 @@ fn peer_urls(store: Store, initial_members: Vec<pb::Member>, handshake: Arc<Hand
         };
         members.iter().map(id_and_urls).collect::<BTreeMap<_, _>>()
     })
-}
-
-fn is_known(store: Store, seen: SeenIncarnations) -> IsKnown {
-    Arc::new(move |member, incarnation| seen.accepts(store.incarnation(MemberId(member)), member, incarnation))
-}
-
-/// Terminates the process on a verdict of the handshake.
-fn on_verdict(config: &Config, reporter: Reporter) -> impl Fn(Verdict) + use<> {
-    let is_auto = config.initial_cluster_state == ClusterState::Auto;
-    let data_dir = config.data_dir.clone();
-    let rolled_back = Once::new();
-    move |verdict| match verdict {
-        Verdict::Removed(reason) => {
-            info!(reason, "a peer says that this member has been removed");
-            reporter.report(StopReason::Removed);
-        }
-        // It waits until it is removed. The link logs the reason.
-        Verdict::LostDisk(_) if is_auto => {}
-        Verdict::LostDisk(reason) | Verdict::Diverged(reason) => reporter.report(StopReason::Fatal(reason)),
-        Verdict::RolledBack(evidence) => rolled_back.call_once(|| {
-            error!(evidence, "this member's data directory is an older copy");
-            // A later start may no longer find the evidence.
-            if let Err(error) = DataDir::set_rolled_back(&data_dir, true) {
-                warn!(%error, "could not mark the data directory as rolled back");
-            }
-            reporter.report(StopReason::RolledBack);
-        }),
-    }
 }
 
 /// `--bootstrap-defrag-threshold-megabytes`. If the defragmentation fails the member starts all the same, with its file

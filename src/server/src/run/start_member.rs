@@ -91,7 +91,7 @@ async fn join(
     if member.handshake.lineage.history().forcing {
         let introduced = publish::publish(member, config, state).await?;
         if introduced.is_continue() {
-            force_new_cluster::finish(member).await?;
+            force_new_cluster::finish(member, config).await?;
             serve_peers();
         }
         return Ok(introduced);

@@ -7,6 +7,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use http::{Method, StatusCode};
 use quorate_edge::http::response::{only_methods, plain_error, typed};
+use quorate_history::place::Place;
 use quorate_runtime::tls::{FileDigests, ServerTls};
 use quorate_types::{ClusterId, MemberId};
 use serde::Serialize;
@@ -30,6 +31,9 @@ pub struct Report {
     /// A quorum lists this member as started with another data directory.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lost_disk: bool,
+    /// It waits until a peer reaches it at its listed peer URL.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_copy: bool,
     pub reasons: Vec<String>,
     #[serde(flatten)]
     pub log: Option<Log>,
@@ -109,6 +113,7 @@ impl Report {
             member_id: member.as_ref().map(MemberId::to_string),
             cluster_id: cluster.as_ref().map(ClusterId::to_string),
             lost_disk: lost.is_some(),
+            may_be_copy: false,
             reasons: startup_status.reasons.clone(),
             log: None,
             serving: None,
@@ -125,7 +130,13 @@ impl Report {
             applied_index: member.node.status().applied,
             revision: member.store.revision().0,
         });
-        if member.node.leader().is_none() {
+        if member.node.leader().is_some() {
+            return self;
+        }
+        self.may_be_copy = member.handshake.place() == Place::Doubted;
+        if self.may_be_copy {
+            self.reasons.insert(0, member.handshake.advice_for_copy());
+        } else {
             let contacts = member.handshake.contacts().into_iter();
             let refusals = contacts.filter_map(|(id, peer)| Some((MemberId(id), peer.refusal?.text)));
             self.reasons
@@ -141,6 +152,7 @@ impl Report {
             member_id: Some(member.to_string()),
             cluster_id: Some(cluster.to_string()),
             lost_disk: false,
+            may_be_copy: false,
             reasons: Vec::new(),
             log: None,
             serving: Some(serving),

@@ -1,34 +1,41 @@
 //! The state that members exchange when they open a link, and with each ping. Both sides check it before any vote or
 //! entry passes.
 //!
-//! This module gathers the evidence and acts. [`quorate_history`] decides.
+//! This module gathers the evidence and acts, and [`quorate_history`] decides. It does no I/O on the network, so the
+//! simulation runs it too.
+//!
+//! * `greetings` — the steps of both sides of a connection; `refusals` — what a peer's refusal does to this member;
+//! * `contacts` — the last response of each peer; `own_lineage` — this member's lineage.
 
-use crate::bootstrap::{Identity, Prepared};
-use crate::lineage::OwnLineage;
+mod contacts;
+mod greetings;
+mod own_lineage;
+mod refusals;
+
+pub use self::contacts::Contact;
+use self::contacts::Contacts;
+pub use self::greetings::{CheckedLink, Route};
+pub use self::own_lineage::{IdentityFile, OwnLineage};
+use crate::Node;
+use crate::divergence::OwnLog;
+use crate::node::peer_requests::refusal;
+use crate::offline::last_entry;
+use crate::peer::Reason;
+use crate::peer::incarnations::SeenIncarnations;
 use parking_lot::Mutex;
-use quorate_history::lineage::{self, Origin};
 use quorate_history::link::{self, Decision};
-use quorate_history::refusal::{self, Stop};
+use quorate_history::place::Place;
 use quorate_history::{Boot, Incarnation, Relation, rollback};
-use quorate_raft::Node;
-use quorate_raft::divergence::OwnLog;
-use quorate_raft::offline::last_entry;
-use quorate_raft::peer::Reason;
 use quorate_store::Store;
-use quorate_types::MemberId;
 use quorate_types::proto::quorate::peer::{LogId, MemberState, Refused, Witnessed};
+use quorate_types::{Lineage, MemberId};
 use quorate_wal::{LogPos, Wal};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
-use tracing::{error, warn};
-
-/// A peer counts as silent after this time without a response. Pings and retries come at least twice a second.
-const SILENT_AFTER: Duration = Duration::from_secs(3);
-
-/// A majority that starts has elected a leader after this many election timeouts.
-const ELECTIONS: u32 = 3;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::SetOnce;
+use tracing::warn;
 
 /// Why this member must stop, with the evidence.
 pub enum Verdict {
@@ -39,56 +46,58 @@ pub enum Verdict {
     Diverged(String),
 }
 
-/// The last response of a peer.
-#[derive(Clone, Debug)]
-pub struct Contact {
-    /// All zero from an earlier release.
-    pub state: MemberState,
-    /// Why there is no link; `None` if there is one.
-    pub refusal: Option<Refused>,
-    /// Since when `refusal` has had the same reason.
-    since: Instant,
-    at: Instant,
+/// This start of this member.
+#[derive(Clone, Copy, Debug)]
+pub struct Identity {
+    pub member: MemberId,
+    pub incarnation: Incarnation,
+    pub previous_boot: Boot,
+    pub boot: Boot,
 }
 
 pub struct Handshake {
     pub lineage: OwnLineage,
+    /// Shared with the node.
+    pub seen: SeenIncarnations,
     /// This member serves clients.
     pub serves: AtomicBool,
     /// This member will force a new cluster unless a quorum responds.
     pub may_force: AtomicBool,
     has_stepped_aside: AtomicBool,
     identity: Identity,
-    previous_boot: u64,
+    place: Mutex<Place>,
     store: Store,
     wal: Wal,
     election: Duration,
     /// Weak, because the node owns the links that hold this.
-    node: OnceLock<Weak<Node>>,
-    contacts: Mutex<BTreeMap<u64, Contact>>,
+    node: SetOnce<Weak<Node>>,
+    contacts: Contacts,
     on_verdict: Box<dyn Fn(Verdict) + Send + Sync>,
 }
 
 impl Handshake {
     pub fn new(
-        prepared: &Prepared,
+        identity: Identity,
+        lineage: OwnLineage,
+        place: Place,
         store: Store,
         wal: Wal,
         election: Duration,
         on_verdict: impl Fn(Verdict) + Send + Sync + 'static,
     ) -> Self {
         Self {
-            lineage: OwnLineage::new(prepared.data_dir.root().to_owned(), &prepared.record, store.clone()),
+            lineage,
+            seen: SeenIncarnations::default(),
             serves: AtomicBool::new(false),
             may_force: AtomicBool::new(false),
             has_stepped_aside: AtomicBool::new(false),
-            identity: prepared.identity,
-            previous_boot: prepared.previous_boot,
+            identity,
+            place: Mutex::new(place),
             store,
             wal,
             election,
-            node: OnceLock::new(),
-            contacts: Mutex::default(),
+            node: SetOnce::new(),
+            contacts: Contacts::default(),
             on_verdict: Box::new(on_verdict),
         }
     }
@@ -96,6 +105,51 @@ impl Handshake {
     /// The links start before the node, because the node needs them.
     pub fn attach(&self, node: &Arc<Node>) {
         let _ = self.node.set(Arc::downgrade(node));
+    }
+
+    /// A link waits for this, because the store lacks the last applied writes until the node has replayed the log.
+    pub async fn attached(&self) {
+        self.node.wait().await;
+    }
+
+    pub fn place(&self) -> Place {
+        *self.place.lock()
+    }
+
+    /// This process is the member: a peer has dialled it, or it has forced a cluster of its own.
+    pub fn confirm_place(&self) {
+        *self.place.lock() = Place::Confirmed;
+    }
+
+    /// Why a process in a doubted place waits, and the ways on.
+    pub fn advice_for_copy(&self) -> String {
+        let own = self.identity.member;
+        let listed = self.store.member(own).map(|member| member.peer_ur_ls.join(","));
+        let listed = listed.unwrap_or_else(|| "its peer URL".to_owned());
+        format!(
+            "this data directory may be a copy, because member {own} is listed at {listed}, and no peer has reached this \
+             process there. It does not act for that member. To make the copy a cluster of its own, start only one copied \
+             member with --force-new-cluster. If the member has moved, stop its old process, and run `quoratectl member \
+             update {own} --peer-urls=NEW_URL` against another member"
+        )
+    }
+
+    /// The peers that have responded lately.
+    pub fn contacts(&self) -> BTreeMap<u64, Contact> {
+        self.contacts.recent()
+    }
+
+    /// Records the lineage. A member that has none takes that of its leader, or of a peer that serves. Other peers may have
+    /// been left behind by a forced start. Blocks.
+    pub fn settle_lineage(&self) {
+        let leader = self.node().and_then(|node| node.leader());
+        let of_peers = self.contacts().into_iter().find_map(|(id, peer)| {
+            let is_current = leader == Some(id) || peer.state.serving && self.store.member(MemberId(id)).is_some();
+            (is_current && peer.refusal.is_none() && peer.state.lineage != 0).then_some(peer.state.lineage)
+        });
+        if let Err(error) = self.lineage.settle(of_peers.map(Lineage)) {
+            warn!(%error, "could not record the lineage; the next start tries again");
+        }
     }
 
     fn node(&self) -> Option<Arc<Node>> {
@@ -122,7 +176,7 @@ impl Handshake {
     }
 
     /// The state that this member sends to a peer.
-    pub fn state_for(&self, peer: u64) -> Box<MemberState> {
+    fn state_for(&self, peer: u64) -> Box<MemberState> {
         let LogPos { term, index } = self.last_entry();
         Box::new(MemberState {
             lineage: self.lineage.get().unwrap_or_default().0,
@@ -160,7 +214,7 @@ impl Handshake {
     }
 
     /// Checks the state that a peer of the same cluster id has sent with a hello, a welcome or a pong.
-    pub fn check(&self, peer: u64, theirs: Option<&MemberState>) -> Result<(), Refused> {
+    fn check(&self, peer: u64, theirs: Option<&MemberState>) -> Result<(), Refused> {
         let nothing = MemberState::default();
         let theirs = theirs.unwrap_or(&nothing);
         let own = self.identity.member;
@@ -172,6 +226,7 @@ impl Handshake {
         // The texts name no entry, because release 0.4.0 counts a refusal as lasting only while its text stays the same.
         let (reason, text) = match decision {
             Decision::Link => return Ok(()),
+            Decision::MayBeCopy => (Reason::Unspecified, self.advice_for_copy()),
             Decision::OtherLineage(proof) => (
                 Reason::OtherLineage,
                 format!(
@@ -194,8 +249,7 @@ impl Handshake {
                 ),
             ),
         };
-        let reason = reason.into();
-        Err(Refused { reason, text })
+        Err(refusal(reason, text))
     }
 
     fn link_facts(&self, peer: MemberId, theirs: &MemberState) -> link::Facts {
@@ -204,6 +258,7 @@ impl Handshake {
         let status = self.store.member_status(peer);
         link::Facts {
             peer,
+            place: self.place(),
             origin: self.lineage.origin(),
             has_left_peer: self.lineage.has_left(peer),
             progress: self.progress(),
@@ -230,111 +285,11 @@ impl Handshake {
 
     fn progress(&self) -> rollback::Progress {
         rollback::Progress {
-            incarnation: Incarnation(self.identity.incarnation),
-            previous_boot: Boot(self.previous_boot),
-            boot: Boot(self.identity.boot),
+            incarnation: self.identity.incarnation,
+            previous_boot: self.identity.previous_boot,
+            boot: self.identity.boot,
             next_sequence: self.node().map_or(u64::MAX, |node| node.proposer().next_sequence()),
             last_index: self.last_entry().index,
         }
-    }
-
-    /// The peers that have responded lately.
-    pub fn contacts(&self) -> BTreeMap<u64, Contact> {
-        let mut contacts = self.contacts.lock();
-        contacts.retain(|_, contact| contact.at.elapsed() < SILENT_AFTER);
-        contacts.clone()
-    }
-
-    /// Records a peer's response. Returns for how long it has had the same reason.
-    pub fn record(&self, peer: u64, state: Option<&MemberState>, refusal: Option<Refused>) -> Duration {
-        let state = state.cloned().unwrap_or_default();
-        let reason = |refusal: &Option<Refused>| refusal.as_ref().map(Refused::reason);
-        let at = Instant::now();
-        let mut contacts = self.contacts.lock();
-        let unchanged = contacts
-            .get(&peer)
-            .filter(|before| reason(&before.refusal) == reason(&refusal));
-        let since = unchanged.map_or(at, |before| before.since);
-        contacts.insert(
-            peer,
-            Contact {
-                state,
-                refusal,
-                since,
-                at,
-            },
-        );
-        at - since
-    }
-
-    /// Records that a peer refuses this member, and acts on it if the refusal is proven.
-    pub fn refused(&self, peer: u64, state: Option<&MemberState>, refused: &Refused) {
-        let lasts = self.record(peer, state, Some(refused.clone()));
-        // The link retries, so the refusal comes again when the node runs.
-        let Some(node) = self.node() else { return };
-        let text = refused.text.clone();
-        match refusal::decide(refused.reason(), self.refusal_facts(&node, peer, state, lasts)) {
-            Some(Stop::Removed) => (self.on_verdict)(Verdict::Removed(text)),
-            Some(Stop::LostDisk) => (self.on_verdict)(Verdict::LostDisk(text)),
-            Some(Stop::StepAside) => self.step_aside(&text),
-            None => {}
-        }
-    }
-
-    fn refusal_facts(&self, node: &Node, peer: u64, state: Option<&MemberState>, lasts: Duration) -> refusal::Facts {
-        let Identity {
-            member, incarnation, ..
-        } = self.identity;
-        let history = self.lineage.history();
-        let standing = self.store.member_status(member);
-        let contacts = self.contacts();
-        let refuses = |id| {
-            let reason = contacts
-                .get(&id)
-                .and_then(|contact| contact.refusal.as_ref())
-                .map(Refused::reason);
-            matches!(reason, Some(Reason::Removed | Reason::OtherIncarnation))
-        };
-        let shares_history = |state: &MemberState| {
-            let knows_directory = state.witnessed.is_some_and(|known| known.incarnation == incarnation);
-            knows_directory
-                || lineage::compare(self.lineage.origin(), Origin::with_lineage(state.lineage)) == Relation::Same
-        };
-        refusal::Facts {
-            has_data: history.is_restored() || history.lineage.is_some() || standing.incarnation == Some(incarnation),
-            is_restored: history.is_restored(),
-            has_applied_removal: standing.is_removed,
-            has_leader: node.leader().is_some(),
-            is_peer_serving: state.is_some_and(|state| state.serving),
-            has_other_leader: node.leader().is_some_and(|leader| leader != peer),
-            is_outvoted: !node.is_quorum(|id| !refuses(id)),
-            persists: lasts > self.election * ELECTIONS,
-            shares_history: state.map(shares_history),
-        }
-    }
-
-    /// Takes a new lineage and stops, because a majority serves from older copies. The evidence fades when those members restart,
-    /// and their leader would then overwrite the writes that only this member has.
-    pub fn step_aside(&self, evidence: &str) {
-        if self.has_stepped_aside.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        error!(
-            evidence,
-            "a majority of the members serves from older copies of their data"
-        );
-        let members = self.store.members().into_iter().map(|member| member.id);
-        if let Err(error) = self
-            .lineage
-            .fork(members.filter(|id| *id != self.identity.member.0), false)
-        {
-            warn!(%error, "could not record the new lineage");
-        }
-        let own = self.identity.member;
-        (self.on_verdict)(Verdict::Diverged(format!(
-            "this member has writes that the other members have lost, and can't join them. To continue without these \
-             writes, run `quoratectl member remove {own}`, empty this member's data directory and add it again. To \
-             keep them, stop the other members and start this one with --force-new-cluster"
-        )));
     }
 }

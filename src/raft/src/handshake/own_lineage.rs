@@ -8,14 +8,22 @@
 //! | survivor of a forced start | a new random number |
 
 use parking_lot::Mutex;
-use quorate_datadir::{DataDir, Error, History, InitialMembers, Record};
-use quorate_history::lineage::Origin;
+use quorate_history::lineage::{History, Origin};
 use quorate_store::Store;
 use quorate_types::{Lineage, MemberId};
-use std::path::PathBuf;
+use std::io;
+
+/// The member's identity file, or its twin in a simulation.
+pub trait IdentityFile: Send + Sync {
+    /// The history survives a power cut when this returns. Blocks.
+    fn write(&self, history: &History) -> io::Result<()>;
+
+    /// A random number other than 0.
+    fn new_lineage(&self) -> Lineage;
+}
 
 pub struct OwnLineage {
-    data_dir: PathBuf,
+    file: Box<dyn IdentityFile>,
     store: Store,
     /// Also true for each member of a conversion from etcd, although only one of them brings the data.
     is_founder: bool,
@@ -26,12 +34,13 @@ pub struct OwnLineage {
 }
 
 impl OwnLineage {
-    pub fn new(data_dir: PathBuf, record: &Record, store: Store) -> Self {
+    /// `has_founded`: the member was not added to a running cluster.
+    pub fn new(file: impl IdentityFile + 'static, history: History, has_founded: bool, store: Store) -> Self {
         Self {
-            data_dir,
+            file: Box::new(file),
             store,
-            is_founder: matches!(record.origin, InitialMembers::Founded(_)) || record.history.base.is_some(),
-            history: Mutex::new(record.history.clone()),
+            is_founder: has_founded || history.base.is_some(),
+            history: Mutex::new(history),
             writing: Mutex::default(),
         }
     }
@@ -46,42 +55,42 @@ impl OwnLineage {
         self.history.lock().clone()
     }
 
-    pub fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> Origin {
         let base = self.history.lock().base;
         let lineage = self.get();
         Origin { base, lineage }
     }
 
     /// Whether this member has begun a lineage without that one.
-    pub fn has_left(&self, peer: MemberId) -> bool {
+    pub(super) fn has_left(&self, peer: MemberId) -> bool {
         self.history.lock().forked_from.contains(&peer.0)
     }
 
     /// Records the lineage durably, unless one is recorded. Blocks.
-    pub fn settle(&self, of_leader: Option<Lineage>) -> Result<(), Error> {
+    pub(super) fn settle(&self, of_leader: Option<Lineage>) -> io::Result<()> {
         self.update(|history| history.lineage = self.get().or(of_leader))
     }
 
     /// Begins a new history without these members. Blocks.
-    pub fn fork(&self, others: impl IntoIterator<Item = u64>, forcing: bool) -> Result<(), Error> {
+    pub fn fork(&self, others: impl IntoIterator<Item = u64>, forcing: bool) -> io::Result<()> {
         self.update(|history| {
-            history.lineage = Some(Lineage(rand::random_range(1..=u64::MAX)));
+            history.lineage = Some(self.file.new_lineage());
             history.forked_from.extend(others);
             history.forcing = forcing;
         })
     }
 
     /// Records that the forced start is complete. Blocks.
-    pub fn end_forcing(&self) -> Result<(), Error> {
+    pub fn end_forcing(&self) -> io::Result<()> {
         self.update(|history| history.forcing = false)
     }
 
-    fn update(&self, change: impl FnOnce(&mut History)) -> Result<(), Error> {
+    fn update(&self, change: impl FnOnce(&mut History)) -> io::Result<()> {
         let _writing = self.writing.lock();
         let mut history = self.history();
         change(&mut history);
         if history != self.history() {
-            DataDir::write_history(&self.data_dir, history.clone())?;
+            self.file.write(&history)?;
             *self.history.lock() = history;
         }
         Ok(())

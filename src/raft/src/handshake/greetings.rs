@@ -1,0 +1,126 @@
+//! The steps of the handshake on one connection.
+//!
+//! ```text
+//!   requester                              responder
+//!   greeting_for ────────── hello ───────► admit
+//!   welcomed, or refused ◄─ welcome ────── state_with
+//!   CheckedLink::pong ◄──── pong ───────── state_with
+//! ```
+
+use super::Handshake;
+use crate::node::peer_requests::{Service, refusal};
+use crate::peer::{Reason, Response};
+use quorate_history::{Boot, place};
+use quorate_store::command::FIRST_LEVEL;
+use quorate_store::planted;
+use quorate_types::MemberId;
+use quorate_types::proto::quorate::peer::{Hello, MemberState, Refused, Welcome};
+use std::sync::Arc;
+
+/// How requests get to their responder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// The requester has dialled the responder's peer URL.
+    Dialled,
+    /// The responder has opened the connection, so it may be anywhere.
+    Reverse,
+}
+
+/// Proves that a connection has passed the handshake. Keep it as long as the connection lasts.
+pub struct CheckedLink {
+    handshake: Arc<Handshake>,
+    peer: u64,
+    _reached: Option<Arc<Boot>>,
+}
+
+impl CheckedLink {
+    /// Checks the peer again, because its lineage may have been unknown at the hello. An error ends the connection.
+    pub fn pong(&self, state: Option<&MemberState>) -> Result<(), Refused> {
+        self.handshake.check(self.peer, state)?;
+        self.handshake.contacts.record(self.peer, state, None);
+        Ok(())
+    }
+}
+
+impl Handshake {
+    /// Returns the welcome for a peer that may open a link.
+    pub fn admit(
+        &self,
+        service: &Service,
+        hello: &Hello,
+        state: Option<&MemberState>,
+        route: Route,
+    ) -> Result<Response, Refused> {
+        if let Err(refused) = service.admit(hello) {
+            // Another lineage is the better reason, because the members table says nothing about its members.
+            let is_stranger = matches!(refused.reason(), Reason::OtherProtocol | Reason::OtherCluster);
+            if !is_stranger {
+                self.check(hello.from, state)?;
+            }
+            return Err(refused);
+        }
+        if place::is_second_process(Boot(hello.boot), self.contacts.reached(hello.from)) {
+            let sender = MemberId(hello.from);
+            let text = format!("another process responds at the peer URL of member {sender}");
+            return Err(refusal(Reason::Copy, text));
+        }
+        if route == Route::Dialled {
+            self.confirm_place();
+        }
+        self.check(hello.from, state)?;
+        Ok(service.welcome())
+    }
+
+    /// The state that goes with a response, if the protocol has one there.
+    pub fn state_with(&self, peer: u64, response: &Response) -> Option<Box<MemberState>> {
+        match response {
+            Response::Welcome(_) => Some(self.greeting_for(peer)),
+            Response::Pong(_) => Some(self.state_for(peer)),
+            Response::Refused(refused) if refused.reason() != Reason::Malformed => Some(self.state_for(peer)),
+            _ => None,
+        }
+    }
+
+    /// Checks a peer that has admitted this member.
+    pub fn welcomed(
+        self: &Arc<Self>,
+        peer: u64,
+        welcome: &Welcome,
+        state: Option<&MemberState>,
+        route: Route,
+    ) -> Result<CheckedLink, Refused> {
+        if let Err(refused) = self.check(peer, state).and_then(|()| self.check_welcome(peer, welcome)) {
+            if refused.reason() == Reason::Diverged {
+                // Often only one of the two members can compare the logs, so its finding counts like the peer's.
+                self.refused(peer, state, &refused);
+            } else {
+                // It has no reason code, because the refusal is this member's and proves nothing against it.
+                let own = refusal(Reason::Unspecified, &refused.text);
+                self.contacts.record(peer, state, Some(own));
+            }
+            return Err(refused);
+        }
+        self.contacts.record(peer, state, None);
+        let reached = welcome.now.filter(|_| route == Route::Dialled);
+        Ok(CheckedLink {
+            handshake: self.clone(),
+            peer,
+            _reached: reached.map(|now| self.contacts.reach(peer, Boot(now.boot))),
+        })
+    }
+
+    fn check_welcome(&self, peer: u64, welcome: &Welcome) -> Result<(), Refused> {
+        if welcome.level.max(FIRST_LEVEL) < self.store.level() {
+            let text = "it runs an older version, which can't apply what this cluster uses by now: upgrade it";
+            return Err(refusal(Reason::OlderVersion, text));
+        }
+        // A member whose directory was wiped has lost votes and entries, but would respond as if it had them.
+        let published = self.store.incarnation(MemberId(peer));
+        if !self.seen.accepts(published, peer, welcome.incarnation) && !planted!(WipedCounted) {
+            let text = "it restarted with another data directory and lost what it had acknowledged: remove the member \
+                        and add it again";
+            return Err(refusal(Reason::OtherIncarnation, text));
+        }
+        Ok(())
+    }
+}
