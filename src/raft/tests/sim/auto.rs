@@ -218,7 +218,9 @@ impl World {
                     continue;
                 };
                 match ending {
-                    ExitReason::Fatal(why) => self.env.trace.fail(format_args!("{} ended: {why}", machine.id)),
+                    ExitReason::Fatal(why) | ExitReason::RolledBack(why) | ExitReason::Diverged(why) => {
+                        self.env.trace.fail(format_args!("{} ended: {why}", machine.id))
+                    }
                     ExitReason::Removed => {}
                     // It lost its disk before it had published itself, and waits until it is removed.
                     ExitReason::Refused(why) => {

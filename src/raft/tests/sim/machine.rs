@@ -1,40 +1,42 @@
 //! A member of the simulation: its disks, and its process from each start to the next crash.
 
 mod background;
+mod identity;
+mod startup;
 
 use self::background::{ApplySpeed, drive_hub, drive_log, drive_store};
+use self::startup::Startup;
 use crate::net::{Links, Net};
 use crate::random::SeededRng;
 use crate::recorder::Recorder;
 use crate::trace::Trace;
 use parking_lot::Mutex;
+use quorate_history::lineage::History;
+use quorate_raft::handshake::Handshake;
 use quorate_raft::lessor::Clock;
 use quorate_raft::node::NodeIdentity;
+use quorate_raft::peer::PROTOCOL;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::exits::PeerExits;
-use quorate_raft::peer::incarnations::SeenIncarnations;
-use quorate_raft::peer::{Network, PROTOCOL, Reason};
 use quorate_raft::priorities::DEFAULT_PRIORITY;
 use quorate_raft::runtime::{Process, watch as cell};
 use quorate_raft::{Node, Options};
-use quorate_store::command::Command;
 use quorate_store::event::EventBatch;
 use quorate_store::tables::v2::event::Change;
 use quorate_store::testing::{ALL_CASES, MemLocation, Rng, Survives};
 use quorate_store::watch::{self, Hub};
-use quorate_store::{Applier, EventSink, Store, backend};
-use quorate_types::MemberId;
+use quorate_store::{EventSink, Store, backend};
 use quorate_types::proto::etcdserverpb::Member;
+use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::proto::quorate::peer::Hello;
-use quorate_types::proto::quorate::{ClusterInit, MemberPublish};
 use quorate_wal::disk::{FaultyDisk, Tear};
 use quorate_wal::{LogPos, Wal};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 pub const CLUSTER: u64 = 0xc1;
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -123,6 +125,8 @@ pub enum ExitReason {
     Fatal(String),
     Removed,
     Refused(String),
+    RolledBack(String),
+    Diverged(String),
 }
 
 pub struct Machine {
@@ -130,6 +134,15 @@ pub struct Machine {
     /// The incarnation of its data directory.
     pub incarnation: u64,
     pub boot: u64,
+    pub previous_boot: u64,
+    /// As in its identity file.
+    pub history: Arc<Mutex<History>>,
+    /// It advertises other URLs than its data list.
+    pub has_other_urls: bool,
+    /// Its peers dial its original instead.
+    pub is_copy: bool,
+    /// The next start plays a process that resumes with its memory, at this batch.
+    pub resumes_at: Option<u64>,
     pub log: FaultyDisk,
     pub place: MemLocation,
     pub founders: BTreeSet<u64>,
@@ -158,7 +171,7 @@ pub struct Instance {
     pub hub: Hub,
     pub node: OnceLock<Arc<Node>>,
     pub ending: Mutex<Option<ExitReason>>,
-    pub serves: AtomicBool,
+    pub handshake: Arc<Handshake>,
     log_stepper: Mutex<quorate_wal::Stepper>,
     store_stepper: quorate_store::Stepper,
 }
@@ -225,6 +238,11 @@ impl Machine {
             id,
             incarnation,
             boot: 0,
+            previous_boot: 0,
+            history: identity::first_history(&founders),
+            has_other_urls: false,
+            is_copy: false,
+            resumes_at: None,
             log: FaultyDisk::new(),
             place: MemLocation::crashable(),
             founders,
@@ -246,6 +264,7 @@ impl Machine {
         let instance = self.instance.as_ref()?;
         let node = instance.node.get()?;
         instance
+            .handshake
             .serves
             .load(Ordering::Relaxed)
             .then(|| (instance.clone(), node.clone()))
@@ -253,7 +272,10 @@ impl Machine {
 
     pub fn start(&mut self, env: &Arc<Environment>) {
         assert!(self.instance.is_none());
-        self.boot += 1;
+        if self.resumes_at.is_none() {
+            self.previous_boot = self.boot;
+            self.boot += 1 + env.random.below(1 << 32);
+        }
         let id = self.id;
         let boot = self.boot;
         env.trace.note(format_args!("{id} starts, boot {boot}"));
@@ -265,7 +287,7 @@ impl Machine {
         }
     }
 
-    fn open(&self, env: &Arc<Environment>) -> Result<Arc<Instance>, String> {
+    fn open(&mut self, env: &Arc<Environment>) -> Result<Arc<Instance>, String> {
         let id = self.id;
         let process = Process::new(env.random.seed());
         let ending = Arc::<OnceLock<std::sync::Weak<Instance>>>::default();
@@ -334,6 +356,7 @@ impl Machine {
         };
         let (hub, hub_stepper) = Hub::stepped(Arc::new(store.clone()), hub_options, wake(&hub_work));
         let _ = hub_cell.set(hub.clone());
+        let handshake = self.handshake(env, &store, &wal, ends.clone());
         let instance = Arc::new(Instance {
             process: process.clone(),
             member: id,
@@ -342,7 +365,7 @@ impl Machine {
             hub,
             node: OnceLock::new(),
             ending: Mutex::default(),
-            serves: AtomicBool::new(false),
+            handshake: handshake.clone(),
             log_stepper: Mutex::new(log_stepper),
             store_stepper: store_stepper.clone(),
         });
@@ -360,7 +383,7 @@ impl Machine {
             store_work,
         ));
         process.spawn(drive_hub(hub_stepper, hub_work));
-        let (network, options) = self.options(env, &process, &store, ends);
+        let options = self.options(env, &process, &store, handshake, ends);
         let known = founding(&self.known);
         let incarnations = if self.founded_with.is_empty() {
             Vec::new()
@@ -375,14 +398,15 @@ impl Machine {
             members: known,
             incarnations,
         };
-        let incarnation = self.incarnation;
-        let running = instance.clone();
-        let env = env.clone();
-        process.spawn(async move {
-            running
-                .run(env, options, network, wal, applier, init, incarnation)
-                .await
-        });
+        let startup = Startup {
+            options,
+            wal,
+            applier,
+            init,
+            is_copy: self.is_copy,
+            resumes_at: self.resumes_at.take(),
+        };
+        process.spawn(instance.clone().run(env.clone(), startup));
         Ok(instance)
     }
 
@@ -391,20 +415,13 @@ impl Machine {
         env: &Arc<Environment>,
         process: &Process,
         store: &Store,
+        handshake: Arc<Handshake>,
         ends: impl Fn(ExitReason) + Clone + Send + Sync + 'static,
-    ) -> (Arc<Links>, Options) {
+    ) -> Options {
         let known = self.known.clone();
         let book_store = store.clone();
-        let on_refused = {
-            let ends = ends.clone();
-            move |reason: Reason, text: &str| match reason {
-                Reason::Removed => ends(ExitReason::Removed),
-                Reason::OtherIncarnation => ends(ExitReason::Refused(text.to_owned())),
-                _ => {}
-            }
-        };
+        let history = self.history.clone();
         let clocks = Arc::new(Clocks::new(self.boot, env.proposal_ttl));
-        let seen = SeenIncarnations::default();
         let network = Arc::new(Links {
             clocks: clocks.clone(),
             exits: PeerExits::default(),
@@ -420,26 +437,19 @@ impl Machine {
                 level: quorate_store::command::LEVEL_MAX,
                 priority: Some(self.priority),
             },
-            is_known: {
-                let store = store.clone();
-                let seen = seen.clone();
-                Arc::new(move |member, incarnation| {
-                    seen.accepts(store.incarnation(MemberId(member)), member, incarnation)
-                })
-            },
+            handshake: handshake.clone(),
             book: Arc::new(move |counted| match book_store.cluster_id() {
+                _ if history.lock().forcing => BTreeSet::new(),
                 Some(_) => {
                     let members = book_store.members_and_leaving(counted);
                     members.into_iter().map(|member| member.id).collect()
                 }
                 None => known.clone(),
             }),
-            on_refused: Arc::new(on_refused),
             peers: Mutex::default(),
         });
         let fatal = ends.clone();
-        let trace = env.trace.clone();
-        let options = Options {
+        Options {
             identity: NodeIdentity {
                 cluster: self.cluster,
                 member: self.id,
@@ -456,9 +466,9 @@ impl Machine {
             purge_interval: Duration::from_millis(200),
             on_fatal: Arc::new(move |reason| fatal(ExitReason::Fatal(reason))),
             on_removed: Arc::new(move || ends(ExitReason::Removed)),
-            on_diverged: Arc::new(move |contradiction| trace.fail(contradiction)),
+            seen: handshake.seen.clone(),
+            on_diverged: Arc::new(move |proof| handshake.step_aside(&proof.to_string())),
             network: network.clone(),
-            seen,
             exits: network.exits.clone(),
             priority: self.priority,
             unsynced_bytes: env.unsynced_bytes,
@@ -466,15 +476,16 @@ impl Machine {
             clock: self.clock.clone(),
             clocks,
             ..Options::single_member(self.id)
-        };
-        (network, options)
+        }
     }
 
     /// Ends its process at any point of its work.
     pub fn crash(&mut self, env: &Environment, how: Crash) {
         let Some(instance) = self.instance.take() else { return };
         env.trace.note(format_args!("{} ends: {how:?}", self.id));
-        env.net.detach(self.id, how);
+        if !self.is_copy {
+            env.net.detach(self.id, how);
+        }
         instance.process.stop();
         if matches!(how, Crash::Power) && env.random.chance(60) {
             // Cut the power in the middle of a write to the log or to the store.
@@ -509,101 +520,7 @@ impl Machine {
         self.log = FaultyDisk::new();
         self.place = MemLocation::crashable();
         self.incarnation = env.random.seed() | 1;
+        self.history = identity::first_history(&self.founders);
         self.wiped = true;
-    }
-}
-
-impl Instance {
-    #[allow(clippy::too_many_arguments, reason = "taken apart at once")]
-    async fn run(
-        self: Arc<Self>,
-        env: Arc<Environment>,
-        options: Options,
-        network: Arc<Links>,
-        wal: Wal,
-        applier: Applier,
-        init: ClusterInit,
-        incarnation: u64,
-    ) {
-        network.members_changed(&BTreeSet::new());
-        let id = self.member;
-        let node = match Node::launch(options, wal, self.store.clone(), applier).await {
-            Ok(node) => node,
-            Err(error) => return env.trace.fail(format_args!("{id} does not start: {error}")),
-        };
-        let _ = self.node.set(node.clone());
-        env.net.attach(id, self.process.clone(), node.service());
-        self.process.spawn(watch_leaders(node.clone(), env.clone()));
-        if let Err(error) = introduce(&node, init, incarnation).await {
-            env.trace
-                .note(format_args!("{id} can't publish its name and URLs: {error:?}"));
-            self.ending
-                .lock()
-                .get_or_insert(ExitReason::Refused(error.text().to_owned()));
-            env.ending.notify_one();
-            return;
-        }
-        self.serves.store(true, Ordering::Relaxed);
-        env.trace.note(format_args!("{id} serves"));
-    }
-}
-
-/// Does what the server does before it serves clients: creates or joins the cluster and publishes the member.
-async fn introduce(node: &Arc<Node>, init: ClusterInit, incarnation: u64) -> Result<(), quorate_types::Error> {
-    const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
-    let store = node.store();
-    let id = node.member();
-    while !matches!(timeout(REQUEST_TIMEOUT, node.barrier().pass()).await, Ok(Ok(()))) {
-        sleep(Duration::from_millis(100)).await;
-    }
-    if store.cluster_id().is_none() {
-        propose_with_retry(node, &Command::ClusterInit(init)).await?;
-    }
-    let same = store
-        .member(MemberId(id))
-        .is_some_and(|member| !member.client_ur_ls.is_empty());
-    if !same || store.incarnation(MemberId(id)) != Some(incarnation) {
-        let publish = MemberPublish {
-            id,
-            name: name(id),
-            client_urls: vec![format!("http://m{id}:2")],
-            incarnation,
-        };
-        propose_with_retry(node, &Command::MemberPublish(publish)).await?;
-    }
-    Ok(())
-}
-
-async fn propose_with_retry(node: &Arc<Node>, command: &Command) -> Result<(), quorate_types::Error> {
-    loop {
-        match timeout(Duration::from_secs(6), node.propose(command)).await {
-            Ok(Ok(outcome)) => return outcome.result.map(drop),
-            _ => sleep(Duration::from_millis(100)).await,
-        }
-    }
-}
-
-/// Checks that each term has only one leader, in the view of all members.
-async fn watch_leaders(node: Arc<Node>, env: Arc<Environment>) {
-    let mut led = node.leadership();
-    loop {
-        let now = *led.borrow_and_update();
-        if let Some(leader) = now.leader {
-            let mut leaders = env.leaders.lock();
-            let known = *leaders.entry(now.term).or_insert_with(|| {
-                env.trace.note(format_args!("{leader} leads term {}", now.term));
-                leader
-            });
-            if known != leader {
-                env.trace.fail(format_args!(
-                    "{known} and {leader} lead term {}, says {}",
-                    now.term,
-                    node.member()
-                ));
-            }
-        }
-        if led.changed().await.is_err() {
-            return;
-        }
     }
 }

@@ -1,7 +1,7 @@
 //! Simulates the network between members in memory, with all faults that a real one may have.
 //!
-//! It keeps the promises of the real network layer, and no more. A lane is a connection. It begins with a hello, which
-//! the peer accepts or refuses, and requests arrive in their order. When a connection breaks, callers that wait get
+//! It keeps the promises of the real network layer, and no more. A lane is a connection. It begins with the real
+//! handshake, and requests arrive in their order. When a connection breaks, callers that wait get
 //! `Lost`, although their request may have been executed or may still be. While there is no connection, calls fail as
 //! certainly not sent.
 //! ```text
@@ -24,10 +24,11 @@ use crate::trace::Trace;
 pub use holds::{Channel, Direction, Event, LANES, Parties};
 use lane::{CallQueue, Lane};
 use parking_lot::Mutex;
+use quorate_raft::handshake::Handshake;
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::exits::PeerExits;
-use quorate_raft::peer::{self, Backlog, BoxFuture, Network, PeerError, Reason, Reply, Request, Snapshot};
+use quorate_raft::peer::{self, Backlog, BoxFuture, Network, PeerError, Reply, Request, Snapshot};
 use quorate_raft::runtime::{Process, watch};
 use quorate_raft::types::Vote;
 use quorate_types::proto::quorate::peer::{Forward, Hello};
@@ -73,6 +74,8 @@ struct State {
     snapshots: u64,
     /// Delay of each direction between any two members, until the faults end.
     far_ms: u64,
+    /// This member keeps its links, but gets no appends.
+    without_appends: Option<u64>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -93,6 +96,7 @@ struct Route {
 struct Endpoint {
     process: Process,
     service: Service,
+    handshake: Arc<Handshake>,
 }
 
 impl Net {
@@ -110,9 +114,16 @@ impl Net {
         })
     }
 
-    pub fn attach(&self, member: u64, process: Process, service: Service) {
+    pub fn attach(&self, member: u64, process: Process, service: Service, handshake: Arc<Handshake>) {
         let mut state = self.state.lock();
-        state.members.insert(member, Endpoint { process, service });
+        state.members.insert(
+            member,
+            Endpoint {
+                process,
+                service,
+                handshake,
+            },
+        );
         state.powered_off.remove(&member);
     }
 
@@ -167,6 +178,10 @@ impl Net {
             .entry((from, to))
             .or_default()
             .loses_large_packets = true;
+    }
+
+    pub fn lose_appends_to(&self, member: Option<u64>) {
+        self.state.lock().without_appends = member;
     }
 
     pub fn set_far(&self, far_ms: u64) {
@@ -248,7 +263,7 @@ impl Net {
         let hello = Hello { to, ..*hello };
         tokio::spawn(async move {
             sleep(later).await;
-            let Some(Endpoint { process, service }) = net.endpoint(to).filter(|_| to != hello.from) else {
+            let Some(Endpoint { process, service, .. }) = net.endpoint(to).filter(|_| to != hello.from) else {
                 return;
             };
             net.trace.mark(&[7, hello.from, to]);
@@ -261,12 +276,6 @@ impl Net {
 /// raft still counts.
 pub type AddressBook = Arc<dyn Fn(&BTreeSet<u64>) -> BTreeSet<u64> + Send + Sync>;
 
-/// Whether a member may have a data directory of this incarnation.
-pub type IsKnown = Arc<dyn Fn(u64, u64) -> bool + Send + Sync>;
-
-/// Called with the reason when a peer refuses this member.
-pub type OnRefused = Arc<dyn Fn(Reason, &str) + Send + Sync>;
-
 /// The links of one member, for one run of its process.
 pub struct Links {
     pub net: Arc<Net>,
@@ -274,8 +283,7 @@ pub struct Links {
     /// The hello to send. Its `to` is set for each peer.
     pub hello: Hello,
     pub book: AddressBook,
-    pub is_known: IsKnown,
-    pub on_refused: OnRefused,
+    pub handshake: Arc<Handshake>,
     pub clocks: Arc<Clocks>,
     pub exits: PeerExits,
     pub peers: Mutex<BTreeMap<u64, Peer>>,
@@ -307,10 +315,9 @@ impl Links {
                 net: self.net.clone(),
                 number,
                 hello: self.hello(to),
-                is_known: self.is_known.clone(),
+                handshake: self.handshake.clone(),
                 call_queue: call_queue.clone(),
                 up_since,
-                on_refused: self.on_refused.clone(),
                 clocks: self.clocks.clone(),
                 exits: self.exits.clone(),
             };
@@ -330,6 +337,10 @@ impl Links {
 impl Network for Links {
     fn call(&self, to: u64, lane: peer::Lane, request: Request) -> Reply {
         let (reply, response) = oneshot::channel();
+        if matches!(request, Request::Append(_)) && self.net.state.lock().without_appends == Some(to) {
+            let _ = reply.send(Err(PeerError::Lost { to }));
+            return response;
+        }
         let peers = self.peers.lock();
         match peers.get(&to) {
             Some(peer) => match lane {
@@ -351,15 +362,11 @@ impl Network for Links {
         snapshot: Snapshot,
         _backlog: Backlog,
     ) -> BoxFuture<Result<Vote, PeerError>> {
-        let sent = snapshot::send(self.net.clone(), self.hello(to), vote, snapshot);
-        let on_refused = self.on_refused.clone();
-        Box::pin(async move {
-            let sent = sent.await;
-            if let Err(PeerError::Refused { reason, text, .. }) = &sent {
-                on_refused(*reason, text);
-            }
-            sent
-        })
+        // As in the server, because a snapshot's connection has no handshake.
+        if !self.connected(Duration::ZERO).contains(&to) {
+            return Box::pin(std::future::ready(Err(lane::unreachable(to))));
+        }
+        Box::pin(snapshot::send(self.net.clone(), self.hello(to), vote, snapshot))
     }
 
     fn connected(&self, since: Duration) -> BTreeSet<u64> {

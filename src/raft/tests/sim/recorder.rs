@@ -69,7 +69,7 @@ impl Recorder {
                 first: Instant::now(),
             });
             if known.batch != *batch {
-                self.trace.fail(format_args!(
+                self.trace.fail_in_one_history(format_args!(
                     "members {} and {member} apply different things as revision {}: {:?}, {:?}",
                     known.by, batch.revision.0, known.batch.events, batch.events
                 ));

@@ -20,6 +20,7 @@ struct Inner {
     print: bool,
     marks_too: bool,
     failure: Option<String>,
+    may_have_forked: bool,
     ticks: u64,
 }
 
@@ -43,6 +44,7 @@ impl Trace {
             print,
             marks_too: std::env::var_os("QUORATE_SIM_MARKS").is_some(),
             failure: None,
+            may_have_forked: false,
             ticks: 0,
         }))
     }
@@ -90,6 +92,18 @@ impl Trace {
     pub fn fail(&self, what: impl Display) {
         self.note(format_args!("FAILED: {what}"));
         self.0.lock().failure.get_or_insert(what.to_string());
+    }
+
+    /// From now on there may be several histories, which use the same terms and revisions.
+    pub fn allow_forks(&self) {
+        self.0.lock().may_have_forked = true;
+    }
+
+    /// Records what is a failure only as long as there is a single history.
+    pub fn fail_in_one_history(&self, what: impl Display) {
+        if !self.0.lock().may_have_forked {
+            self.fail(what);
+        }
     }
 
     pub fn failure(&self) -> Option<String> {

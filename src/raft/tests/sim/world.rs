@@ -298,7 +298,7 @@ impl World {
         trouble
     }
 
-    fn report(&self) -> Report {
+    pub fn report(&self) -> Report {
         let machines = &mut *self.machines.lock();
         for machine in machines.values_mut() {
             machine.crash(&self.env, Crash::Kill);
@@ -416,6 +416,7 @@ impl World {
                 };
                 let expected = match &ending {
                     ExitReason::Fatal(_) => machine.failing,
+                    ExitReason::RolledBack(_) | ExitReason::Diverged(_) => false,
                     ExitReason::Removed => self.removing.lock().contains(&machine.id),
                     ExitReason::Refused(_) => machine.wiped || self.removing.lock().contains(&machine.id),
                 };

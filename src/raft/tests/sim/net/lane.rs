@@ -1,13 +1,13 @@
 //! The calling side of one lane of a link.
 
 use super::pipe::{Receiver, Sender, pipe};
-use super::{Channel, Endpoint, IsKnown, Net, OnRefused, PEER_TIMEOUT, Parties, serve};
+use super::{Channel, Endpoint, Net, PEER_TIMEOUT, Parties, serve};
 use parking_lot::Mutex;
+use quorate_raft::handshake::{CheckedLink, Handshake, Route};
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::exits::PeerExits;
 use quorate_raft::peer::{PeerError, Reason, Request, Response};
-use quorate_store::planted_bugs::{self, Bug};
-use quorate_types::proto::quorate::peer::{Hello, Ping, Refused};
+use quorate_types::proto::quorate::peer::{Hello, Ping};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl CallQueue {
     }
 }
 
-fn unreachable(to: u64) -> PeerError {
+pub fn unreachable(to: u64) -> PeerError {
     PeerError::Unreachable {
         to,
         reason: "not connected".to_owned(),
@@ -54,46 +54,35 @@ pub struct Lane {
     /// Number of the lane, for the trace.
     pub number: u64,
     pub hello: Hello,
-    pub is_known: IsKnown,
+    pub handshake: Arc<Handshake>,
     pub call_queue: Arc<CallQueue>,
     pub up_since: Arc<Mutex<Option<Instant>>>,
-    pub on_refused: OnRefused,
     pub clocks: Arc<Clocks>,
     pub exits: PeerExits,
 }
 
-/// Why a connection ended, or could not be made.
-enum Closed {
-    Refused(Refused),
-    Disconnected,
-}
-
 struct Connection {
     requests: Sender<(u64, Request)>,
-    responses: Receiver<(u64, Response)>,
+    responses: Receiver<serve::Responded>,
+    link: CheckedLink,
     peer: Endpoint,
 }
 
 impl Lane {
     /// Connects again whenever the connection ends, until this task is dropped.
     pub async fn run(self) {
+        self.handshake.attached().await;
         let mut pause = PAUSE_MIN;
         loop {
-            let ended = match self.connect().await {
-                Ok(connection) => {
-                    pause = PAUSE_MIN;
-                    let (calls, queue) = mpsc::unbounded_channel();
-                    *self.call_queue.0.lock() = Some(calls);
-                    *self.up_since.lock() = Some(Instant::now());
-                    self.session(connection, queue).await
-                }
-                Err(ended) => ended,
-            };
+            if let Some(connection) = self.connect().await {
+                pause = PAUSE_MIN;
+                let (calls, queue) = mpsc::unbounded_channel();
+                *self.call_queue.0.lock() = Some(calls);
+                *self.up_since.lock() = Some(Instant::now());
+                self.session(connection, queue).await;
+            }
             *self.call_queue.0.lock() = None;
             let up_since = self.up_since.lock().take();
-            if let Closed::Refused(refused) = &ended {
-                (self.on_refused)(refused.reason(), &refused.text);
-            }
             if up_since.is_some_and(|since| since.elapsed() > PAUSE_MIN) {
                 continue;
             }
@@ -102,48 +91,52 @@ impl Lane {
         }
     }
 
-    async fn connect(&self) -> Result<Connection, Closed> {
+    async fn connect(&self) -> Option<Connection> {
         let from = self.hello.from;
         let to = self.hello.to;
         sleep(self.net.latency(from, to)).await;
         if !self.net.passes(from, to) || !self.net.passes(to, from) {
             // The attempt times out.
             sleep(PING_INTERVAL).await;
-            return Err(Closed::Disconnected);
+            return None;
         }
         if self.net.refuses(from, to) {
             // The server also checks that the peer's own connections have closed. Without that, more reports are wrong.
             self.exits.report(to);
-            return Err(Closed::Disconnected);
+            return None;
         }
-        let peer = self.net.endpoint(to).ok_or(Closed::Disconnected)?;
+        let peer = self.net.endpoint(to)?;
         let [forth, back] = Channel::pair(from, to, self.number);
-        let (requests, inbound) = pipe(&self.net, forth);
-        let (outbound, responses) = pipe(&self.net, back);
-        let serving = serve::serve(self.net.clone(), self.number, peer.service.clone(), inbound, outbound);
+        let (mut requests, inbound) = pipe(&self.net, forth);
+        let (outbound, mut responses) = pipe(&self.net, back);
+        let greeting = self.handshake.greeting_for(to);
+        let serving = serve::serve(self.net.clone(), self.number, peer.clone(), greeting, inbound, outbound);
         peer.process.spawn(serving);
-        let mut connection = Connection {
-            requests,
-            responses,
-            peer,
-        };
-        connection.requests.send((0, Request::Hello(self.hello)));
-        match timeout(WELCOME_TIMEOUT, connection.responses.next()).await {
-            Ok(Some((_, Response::Welcome(welcome)))) => {
-                // A member that came back without its data must not speak for what it had acknowledged.
-                let is_same = (self.is_known)(to, welcome.incarnation);
-                if !is_same && !planted_bugs::is(Bug::WipedCounted) {
-                    return Err(Closed::Disconnected);
-                }
+        requests.send((0, Request::Hello(self.hello)));
+        let (_, response, state) = timeout(WELCOME_TIMEOUT, responses.next()).await.ok()??;
+        match response {
+            Response::Welcome(welcome) => {
+                let link = self
+                    .handshake
+                    .welcomed(to, &welcome, state.as_deref(), Route::Dialled)
+                    .ok()?;
                 self.clocks.record(to, welcome.now);
-                Ok(connection)
+                Some(Connection {
+                    requests,
+                    responses,
+                    link,
+                    peer,
+                })
             }
-            Ok(Some((_, Response::Refused(refused)))) => Err(Closed::Refused(refused)),
-            _ => Err(Closed::Disconnected),
+            Response::Refused(refused) => {
+                self.handshake.refused(to, state.as_deref(), &refused);
+                None
+            }
+            _ => None,
         }
     }
 
-    async fn session(&self, mut connection: Connection, mut queue: mpsc::UnboundedReceiver<Call>) -> Closed {
+    async fn session(&self, mut connection: Connection, mut queue: mpsc::UnboundedReceiver<Call>) {
         let from = self.hello.from;
         let to = self.hello.to;
         let mut waiting: BTreeMap<u64, Responder> = BTreeMap::new();
@@ -151,10 +144,10 @@ impl Lane {
         let mut looks = interval(PING_INTERVAL);
         let reset = self.net.resets(from, to);
         let mut resets = std::pin::pin!(reset.notified());
-        let ended = loop {
+        loop {
             tokio::select! {
                 biased;
-                () = &mut resets => break Closed::Disconnected,
+                () = &mut resets => break,
                 Some((request, reply)) = queue.recv() => {
                     number += 1;
                     waiting.insert(number, reply);
@@ -162,8 +155,11 @@ impl Lane {
                     connection.requests.send_sized(request.encoded_len(), (number, request));
                 }
                 response = connection.responses.next() => {
-                    let Some((number, response)) = response else { break Closed::Disconnected };
+                    let Some((number, response, state)) = response else { break };
                     if let Response::Pong(pong) = &response {
+                        if connection.link.pong(state.as_deref()).is_err() {
+                            break;
+                        }
                         self.clocks.record(to, pong.now);
                     }
                     let reply = waiting.remove(&number);
@@ -175,22 +171,24 @@ impl Lane {
                     let text = refused.text.clone();
                     reply.map(|reply| reply.send(Err(PeerError::Refused { to, reason, text })));
                     if !matches!(reason, Reason::Malformed | Reason::NotReady) {
-                        break Closed::Refused(refused);
+                        self.handshake.refused(to, state.as_deref(), &refused);
+                        break;
                     }
                     if reason == Reason::Malformed {
-                        self.net.trace.fail(format_args!("{to} calls a message of {from} malformed: {}", refused.text));
+                        let what = format_args!("{to} calls a message of {from} malformed: {}", refused.text);
+                        self.net.trace.fail_in_one_history(what);
                     }
                 }
                 _ = looks.tick() => {
                     if self.is_silent(&connection.peer) {
-                        break Closed::Disconnected;
+                        break;
                     }
                     // The response may say that this member was removed. A removed member has no other way to learn it.
                     number += 1;
                     connection.requests.send((number, Request::Ping(Ping {})));
                 },
             }
-        };
+        }
         // Requests that are on their way may still arrive, although no caller waits for their responses.
         if self.net.random.chance(50) {
             connection.requests.cut();
@@ -202,7 +200,6 @@ impl Lane {
         while let Ok((_, reply)) = queue.try_recv() {
             let _ = reply.send(Err(unreachable(to)));
         }
-        ended
     }
 
     fn is_silent(&self, peer: &Endpoint) -> bool {

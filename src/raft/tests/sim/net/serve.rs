@@ -1,29 +1,34 @@
 //! The serving side of one lane of a link.
 
 use super::pipe::{Receiver, Sender};
-use super::{Net, Parties};
+use super::{Endpoint, Net, Parties};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_raft::handshake::Route;
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
-use quorate_types::proto::quorate::peer::Hello;
+use quorate_types::proto::quorate::peer::{Hello, MemberState};
 use std::sync::Arc;
 
+/// The number of a request, its response, and the state of the responder.
+pub type Responded = (u64, Response, Option<Box<MemberState>>);
+
+/// `greeting` goes with the hello.
 pub async fn serve(
     net: Arc<Net>,
     lane: u64,
-    service: Service,
+    Endpoint { service, handshake, .. }: Endpoint,
+    greeting: Box<MemberState>,
     mut requests: Receiver<(u64, Request)>,
-    mut responses: Sender<(u64, Response)>,
+    mut responses: Sender<Responded>,
 ) {
     let Some((_, Request::Hello(hello))) = requests.next().await else {
         return;
     };
-    let welcome = match service.admit(&hello) {
-        Ok(()) => service.welcome(),
-        Err(refused) => Response::Refused(refused),
-    };
+    let admitted = handshake.admit(&service, &hello, Some(&greeting), Route::Dialled);
+    let welcome = admitted.unwrap_or_else(Response::Refused);
     let refused = matches!(welcome, Response::Refused(_));
-    responses.send((0, welcome));
+    let state = handshake.state_with(hello.from, &welcome);
+    responses.send((0, welcome, state));
     if refused {
         return;
     }
@@ -37,7 +42,8 @@ pub async fn serve(
             Some((number, response)) = working.next(), if !working.is_empty() => {
                 let ends = matches!(&response, Response::Refused(refused)
                     if !matches!(refused.reason(), Reason::NotReady | Reason::Malformed));
-                responses.send_sized(response.encoded_len(), (number, response));
+                let state = handshake.state_with(hello.from, &response);
+                responses.send_sized(response.encoded_len(), (number, response, state));
                 if ends {
                     return;
                 }

@@ -104,7 +104,7 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
             net.trace.note(format_args!("{to} does not take the snapshot: {text}"));
             if reason == Reason::Malformed && !text.starts_with("cut off") {
                 net.trace
-                    .fail(format_args!("{to} calls {from}'s snapshot malformed: {text}"));
+                    .fail_in_one_history(format_args!("{to} calls {from}'s snapshot malformed: {text}"));
             }
             Err(PeerError::Refused { to, reason, text })
         }
