@@ -16,7 +16,8 @@
 //! although links and disks are slow, [`slow_voters`] that they do so if only some disks are, and [`slow_minority`]
 //! that a minority's disks delay no client. [`leader_exit`] checks when a leader is replaced early, and [`priorities`]
 //! and [`stalls`] which member leads. [`link_graphs`] cuts links in every way. [`auto`] checks that members which are
-//! all started with one command line never found two clusters.
+//! all started with one command line never found two clusters, and [`histories`] that older disks, copies, forced starts
+//! and restores never mix two histories.
 //!
 //! `QUORATE_SIM_SEED=n … -- --nocapture seeds` replays one seed and prints what happens. `QUORATE_SIM_MARKS=1` adds a
 //! line for each message. `QUORATE_SIM_SEEDS=a..b`, or a number, runs many seeds.
@@ -27,6 +28,7 @@ mod auto;
 mod clients;
 mod faults;
 mod growth;
+mod histories;
 mod lasting;
 mod late_writes;
 mod leader_exit;
@@ -63,7 +65,8 @@ const DEFAULT_SEEDS: u64 = 150;
 
 fn describe_failure(report: &Report) -> String {
     format!(
-        "seed {seed}: {failure}\nreplay: QUORATE_SIM_SEED={seed} cargo test -p quorate-raft --test sim -- --nocapture seeds\n{last}",
+        "seed {seed}: {failure}\nreplay: QUORATE_SIM_SEED={seed} cargo test -p quorate-raft --test sim -- --nocapture {test}\n{last}",
+        test = std::thread::current().name().unwrap_or_default(),
         seed = report.seed,
         failure = report.failure.as_deref().unwrap_or_default(),
         last = report.last.join("\n"),
@@ -86,7 +89,7 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
 }
 
 /// Runs the seeds on all processors, and returns their reports in order.
-fn run_all(seeds: std::ops::Range<u64>) -> Vec<Report> {
+fn run_all(seeds: std::ops::Range<u64>, run: fn(u64, bool) -> Report) -> Vec<Report> {
     let next = AtomicU64::new(seeds.start);
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     let work = || {
@@ -124,6 +127,10 @@ fn summary(reports: &[Report]) -> String {
 
 #[test]
 fn seeds_hold() {
+    search(DEFAULT_SEEDS, run);
+}
+
+fn search(default_seeds: u64, run: fn(u64, bool) -> Report) {
     if let Some(seed) = number("QUORATE_SIM_SEED") {
         let report = run(seed, true);
         println!("{}", summary(std::slice::from_ref(&report)));
@@ -131,7 +138,7 @@ fn seeds_hold() {
         return;
     }
     let begun = Instant::now();
-    let reports = run_all(seeds(DEFAULT_SEEDS));
+    let reports = run_all(seeds(default_seeds), run);
     println!("{} in {:?}", summary(&reports), begun.elapsed());
     let failed: Vec<&Report> = reports.iter().filter(|report| report.failure.is_some()).collect();
     for report in failed.iter().skip(1) {

@@ -1,0 +1,320 @@
+//! Each case passes as it is, and fails if its guard is disabled. A guard without such a case should be deleted.
+
+use super::site::{self, BESIDE, LOG_ENTRIES, Site};
+use crate::machine::{ELECTION, ExitReason, Machine};
+use crate::operator;
+use quorate_store::command::Command;
+use quorate_store::planted_bugs::{Bug, plant};
+use quorate_types::proto::quorate::LeaseGrant;
+use tokio::time::sleep;
+
+fn needs(disabled: Bug, members: u64, case: impl AsyncFn(&Site)) {
+    let report = site::run(0, true, members, &case);
+    assert_eq!(report.failure, None);
+    plant(Some(disabled));
+    let report = site::run(0, true, members, &case);
+    plant(None);
+    assert!(report.failure.is_some(), "the case passes with {disabled:?}");
+}
+
+/// Long enough for elections, purges, and refusals that must last.
+async fn settle() {
+    sleep(12 * ELECTION).await;
+}
+
+impl Site {
+    fn expect(&self, holds: bool, what: &str) {
+        if !holds {
+            self.world.env.trace.fail(format_args!("expected that {what}"));
+        }
+    }
+
+    async fn write(&self, member: u64, count: u64) {
+        self.expect(self.try_writes(member, count).await, "the writes succeed");
+        sleep(ELECTION).await;
+    }
+
+    async fn start_and_settle(&self, members: &[u64]) {
+        self.start(members);
+        settle().await;
+    }
+
+    fn expect_rolled_back(&self, member: u64) {
+        let has_stopped = matches!(self.exit(member), Some(ExitReason::RolledBack(_)));
+        self.expect(has_stopped, "the member stops as rolled back");
+    }
+
+    fn expect_diverged(&self, member: u64) {
+        let has_stopped = matches!(self.exit(member), Some(ExitReason::Diverged(_)));
+        self.expect(has_stopped, "the member steps aside");
+    }
+
+    fn expect_refusals(&self, member: u64) {
+        let contacts = self.instance(member).map(|instance| instance.handshake.contacts());
+        let is_refused =
+            contacts.is_some_and(|peers| !peers.is_empty() && peers.values().all(|peer| peer.refusal.is_some()));
+        self.expect(is_refused, "the member waits without a link");
+    }
+
+    /// A snapshot of a virtual machine. It begins no epoch when it resumes.
+    fn copy_with_memory(&self, member: u64) -> Machine {
+        let (_, node) = self.world.serving(member).unwrap();
+        let mut copy = self.copy(member);
+        copy.resumes_at = Some(node.proposer().next_sequence());
+        copy
+    }
+
+    /// Members 1 and 2 serve from their copies, and 3 is down.
+    async fn roll_back_majority(&self, copies: [Machine; 2]) {
+        self.stop(&[3]);
+        copies.into_iter().for_each(|copy| self.put_back(copy));
+        self.start_and_settle(&[1, 2]).await;
+    }
+
+    async fn hand_over(&self, to: u64) {
+        let from = self.world.leader().unwrap();
+        let transfer =
+            move |_, node: std::sync::Arc<quorate_raft::Node>| async move { node.transfer(to, ELECTION).await };
+        self.world.call(from, ELECTION, transfer).await;
+        sleep(ELECTION).await;
+    }
+}
+
+#[test]
+fn founders_of_different_snapshots_stay_apart() {
+    needs(Bug::BaseIgnored, 3, async |site| {
+        site.write(1, 2).await;
+        let keys = site.keys(1);
+        site.restore(1, &keys);
+        site.restore(2, &keys);
+        site.restore(3, &keys[..1]);
+        site.start_and_settle(&[1, 2, 3]).await;
+        site.write(1, 1).await;
+    });
+}
+
+#[test]
+fn a_member_of_an_earlier_restore_of_the_same_snapshot_waits() {
+    needs(Bug::LineageIgnored, 3, async |site| {
+        for restored in [&[1, 2, 3][..], &[1, 2]] {
+            site.stop(&[1, 2, 3]);
+            restored.iter().for_each(|member| site.restore(*member, &[]));
+            site.start_and_settle(restored).await;
+            site.write(1, 3).await;
+        }
+        site.start_and_settle(&[3]).await;
+        site.expect_refusals(3);
+    });
+}
+
+/// A member that learns of its removal gives its data up, although they may have writes that the survivor lacks.
+#[test]
+fn a_member_without_a_lineage_outlasts_a_forced_start() {
+    needs(Bug::LeftPeerLinked, 3, async |site| {
+        site.stop(&[2, 3]);
+        let mut of_old_release = site.copy(3);
+        of_old_release.history = Default::default();
+        of_old_release.founders.clear();
+        site.put_back(of_old_release);
+        site.force(1).await;
+        site.start_and_settle(&[3]).await;
+        site.expect_refusals(3);
+    });
+}
+
+#[test]
+fn a_member_that_has_forgotten_a_start_stops() {
+    needs(Bug::ForgottenBootIgnored, 3, async |site| {
+        let copy = site.copy(3);
+        site.stop(&[3]);
+        site.start_and_settle(&[3]).await;
+        site.stop(&[1]);
+        site.put_back(copy);
+        site.start_and_settle(&[3]).await;
+        site.expect_rolled_back(3);
+    });
+}
+
+#[test]
+fn a_resumed_member_that_has_forgotten_a_batch_stops() {
+    needs(Bug::ForgottenBatchIgnored, 3, async |site| {
+        let copy = site.copy_with_memory(3);
+        site.write(3, 3).await;
+        site.stop(&[1]);
+        site.put_back(copy);
+        site.start_and_settle(&[3]).await;
+        site.expect_rolled_back(3);
+    });
+}
+
+#[test]
+fn a_member_that_has_forgotten_an_acknowledgement_stops() {
+    needs(Bug::ForgottenEntryIgnored, 3, async |site| {
+        let copy = site.copy(3);
+        site.write(1, 3).await;
+        site.put_back(copy);
+        site.start_and_settle(&[3]).await;
+        site.expect_rolled_back(3);
+    });
+}
+
+#[test]
+fn a_copy_from_before_the_cluster_grew_stops() {
+    needs(Bug::ForgottenMemberIgnored, 1, async |site| {
+        let alone = site.copy(1);
+        for member in [2, 3] {
+            operator::add(&site.world, member, false, (1..=member).collect()).await;
+            site.start_and_settle(&[member]).await;
+        }
+        site.stop(&[2, 3]);
+        site.put_back(alone);
+        site.start_and_settle(&[1]).await;
+        site.start_and_settle(&[2, 3]).await;
+        site.expect_rolled_back(1);
+    });
+}
+
+#[test]
+fn a_member_that_returns_after_a_purge_keeps_lost_writes_that_have_no_revision() {
+    needs(Bug::EpochsIgnored, 3, async |site| {
+        let copies = [1, 2].map(|member| site.copy(member));
+        for id in 1..=5 {
+            let grant = Command::LeaseGrant(LeaseGrant { id, ttl_secs: 600 });
+            site.world.command(1, ELECTION, grant).await;
+        }
+        sleep(ELECTION).await;
+        site.roll_back_majority(copies).await;
+        site.write(1, 3 * LOG_ENTRIES).await;
+        site.start_and_settle(&[3]).await;
+        site.expect_diverged(3);
+    });
+}
+
+#[test]
+fn a_member_that_returns_after_a_purge_keeps_a_single_lost_write() {
+    needs(Bug::EpochEndIgnored, 3, async |site| {
+        let copies = [1, 2].map(|member| site.copy(member));
+        site.write(1, 1).await;
+        site.roll_back_majority(copies).await;
+        site.write(1, 3 * LOG_ENTRIES).await;
+        site.start_and_settle(&[3]).await;
+        site.expect_diverged(3);
+    });
+}
+
+#[test]
+fn terms_show_that_a_majority_has_resumed_from_snapshots() {
+    needs(Bug::TermsIgnored, 3, async |site| {
+        let copies = [1, 2].map(|member| site.copy_with_memory(member));
+        site.write(1, 3).await;
+        site.roll_back_majority(copies).await;
+        site.write(1, 6).await;
+        site.start_and_settle(&[3]).await;
+        site.expect_diverged(3);
+    });
+}
+
+#[test]
+fn checksums_show_it_if_the_majority_has_used_a_term_again() {
+    needs(Bug::ContentIgnored, 3, async |site| {
+        let copies = [1, 2].map(|member| site.copy_with_memory(member));
+        site.hand_over(2).await;
+        site.write(1, 3).await;
+        site.roll_back_majority(copies).await;
+        site.write(1, 6).await;
+        site.start_and_settle(&[3]).await;
+        site.expect_diverged(3);
+    });
+}
+
+#[test]
+fn batches_show_it_after_a_purge() {
+    needs(Bug::BatchesIgnored, 3, async |site| {
+        let copies = [1, 2].map(|member| site.copy_with_memory(member));
+        site.write(3, 3).await;
+        site.roll_back_majority(copies).await;
+        site.write(1, 3 * LOG_ENTRIES).await;
+        site.start_and_settle(&[3]).await;
+        site.expect_diverged(3);
+    });
+}
+
+/// Member 3 links with the others before their histories part. It is a learner, so it can't lead them back.
+async fn link_before_the_fork(site: &Site) {
+    operator::add(&site.world, 3, true, (1..=3).collect()).await;
+    site.start_and_settle(&[3]).await;
+    let copies = [1, 2].map(|member| site.copy(member));
+    site.write(1, 3).await;
+    site.cut(1, &[2]);
+    copies.into_iter().for_each(|copy| site.put_back(copy));
+    site.start_and_settle(&[1, 2]).await;
+    site.world.env.net.heal();
+}
+
+#[test]
+fn a_linked_member_refuses_the_entries_of_another_history() {
+    needs(Bug::AppendUnchecked, 2, async |site| {
+        link_before_the_fork(site).await;
+        settle().await;
+        site.write(1, 6).await;
+        site.expect_diverged(3);
+    });
+}
+
+#[test]
+fn a_linked_member_refuses_the_snapshot_of_another_history() {
+    needs(Bug::SnapshotUnchecked, 2, async |site| {
+        link_before_the_fork(site).await;
+        let net = &site.world.env.net;
+        net.lose_appends_to(Some(3));
+        settle().await;
+        site.write(1, 3 * LOG_ENTRIES).await;
+        settle().await;
+        net.lose_appends_to(None);
+        settle().await;
+        site.expect_diverged(3);
+    });
+}
+
+#[test]
+fn a_copy_with_other_urls_does_not_take_over_while_its_original_is_down() {
+    needs(Bug::PlaceIgnored, 3, async |site| {
+        site.stop(&[3]);
+        let mut copy = site.copy(3);
+        copy.has_other_urls = true;
+        site.start_beside(copy);
+        settle().await;
+        site.expect_refusals(BESIDE + 3);
+        site.start_and_settle(&[3]).await;
+        site.write(3, 1).await;
+    });
+}
+
+#[test]
+fn a_clone_with_the_same_urls_neither_joins_nor_takes_over_later() {
+    needs(Bug::SecondProcessAdmitted, 3, async |site| {
+        site.start_beside(site.copy(1));
+        settle().await;
+        site.expect_refusals(BESIDE + 1);
+        site.stop(&[1]);
+        settle().await;
+        site.expect_refusals(BESIDE + 1);
+        site.start_and_settle(&[1]).await;
+        site.write(1, 1).await;
+    });
+}
+
+#[test]
+fn the_priority_of_a_copy_does_not_count_for_its_original() {
+    let report = site::run(0, true, 3, async |site| {
+        let mut copy = site.copy(3);
+        copy.priority = 9;
+        site.start_beside(copy);
+        sleep(60 * ELECTION).await;
+        site.expect(
+            site.world.env.leaders.lock().values().all(|leader| *leader != 3),
+            "member 3 never leads",
+        );
+    });
+    assert_eq!(report.failure, None);
+}
