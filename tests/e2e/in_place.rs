@@ -1,9 +1,11 @@
 //! Members start on etcd's data directory, and `quoratectl to-etcd` takes them back.
 //!
 //! - [`sole`]: what one member keeps, also if it is killed at each step;
-//! - [`cluster`]: members that wait for each other, are restored or are gone; [`drill`]: random orders and kills under load.
+//! - [`cluster`]: members that wait for each other, are restored or are gone; [`drill`]: random orders and kills under load;
+//! - [`diverged`]: members whose databases differ.
 
 mod cluster;
+mod diverged;
 mod drill;
 mod sole;
 

@@ -24,6 +24,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_history::etcd;
 use quorate_store::Applied;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::proto::quorate::ClusterInit;
@@ -34,7 +35,7 @@ pub use self::plan::Plan;
 use self::swap::{Direction, Swap};
 pub use self::to_etcd::{Reverted, Way, Written, to_etcd};
 use crate::dir::Paths;
-use crate::restore::Source;
+use crate::restore::{KeyChecksums, Source};
 use crate::survey::{ListedMember, Survey};
 use crate::{DataDir, History, InitialMembers, Record};
 
@@ -46,6 +47,8 @@ pub struct EtcdDirectory {
     paths: Paths,
     swap: Swap,
     survey: Survey,
+    user_checksum: etcd::Content,
+    key_checksums: KeyChecksums,
     content: Content,
     /// etcd locks its database exclusively, so it can't start meanwhile.
     _database_lock: File,
@@ -74,12 +77,15 @@ impl EtcdDirectory {
         // An interrupted attempt may take the space that this one needs.
         swap.discard_staged()?;
         info!(path = %root.display(), "the data directory is etcd's; checking it");
-        let source = Source::of_etcd(root, wal_dir)?;
+        let mut source = Source::of_etcd(root, wal_dir)?;
+        let (user_checksum, key_checksums) = source.take_checksums()?;
         let database_lock = File::open(paths.member.join("snap/db")).context("open etcd's database")?;
         database_lock.try_lock_shared().context("lock etcd's database")?;
         check_space(root, source.bytes_needed() + SPARE_BYTES)?;
         Ok(Some(Self {
             survey: source.survey()?,
+            user_checksum,
+            key_checksums,
             content: Content::Read(Box::new(source)),
             paths,
             swap,
@@ -89,6 +95,15 @@ impl EtcdDirectory {
 
     pub fn survey(&self) -> &Survey {
         &self.survey
+    }
+
+    /// What the other members compare with their data, if they are at these revisions.
+    pub fn checksums(&self, revisions: impl IntoIterator<Item = i64>) -> etcd::Content {
+        let at = |revision| (revision, self.key_checksums.at(revision));
+        etcd::Content {
+            keys: revisions.into_iter().map(at).collect(),
+            ..self.user_checksum
+        }
     }
 
     /// Whether [`Self::convert`] has run for these members.

@@ -11,12 +11,13 @@
 //! The members that are restored from one source with the same `--initial-cluster` have the same first state, as if
 //! each had received it from a leader. The last step is a rename, so a failure leaves no half-made data directory.
 //!
-//! * [`database`] — reads etcd's database file, which is also its snapshot;
+//! * [`database`] — reads etcd's database file, which is also its snapshot; [`checksums`] — what members compare of it;
 //! * [`etcd_member`] — reads a stopped etcd member; [`v2_store`] — its v2 store;
 //! * [`quorate_member`] — reads a stopped member of Quorate;
 //! * [`stream`] — fills the store from a change stream, such as a continuous backup;
 //! * [`inherit`] — the name and peer URLs that an imported member keeps.
 
+mod checksums;
 mod database;
 mod etcd_member;
 mod inherit;
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use quorate_etcdfile::snapshot;
+use quorate_history::etcd::Content;
 use quorate_raft::snapshot::founding_membership;
 use quorate_store::backend::Applied;
 use quorate_store::backend::Format;
@@ -47,6 +49,7 @@ use crate::scratch::Scratch;
 use crate::survey::Survey;
 use crate::{DataDir, History, InitialMembers, Record, export, offline};
 
+pub(crate) use self::checksums::KeyChecksums;
 use self::database::Database;
 use self::etcd_member::EtcdMember;
 pub use self::stream::{StreamInput, StreamPosition};
@@ -327,6 +330,12 @@ impl Source {
             .as_ref()
             .context("the source is no member of etcd")?
             .survey(&self.database)
+    }
+
+    /// The checksums of the users, and those of the keys.
+    pub(crate) fn take_checksums(&mut self) -> anyhow::Result<(Content, KeyChecksums)> {
+        let users = checksums::of_users(&self.database.system_tables.auth).context("read etcd's users")?;
+        Ok((users, std::mem::take(&mut self.database.checksums)))
     }
 
     pub(crate) fn warnings(&self) -> &[String] {

@@ -1,5 +1,6 @@
 //! The state of an etcd member's files, which members compare before a conversion.
 
+pub use quorate_history::etcd::LogState;
 use quorate_types::proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};
 
@@ -16,29 +17,6 @@ pub struct Survey {
     pub restored: Option<u32>,
     /// As of the end of its log, by id.
     pub members: Vec<ListedMember>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogState {
-    pub last_term: u64,
-    pub last_index: u64,
-    /// The last entry in the database, and the revision there.
-    pub applied: u64,
-    pub revision: i64,
-}
-
-impl LogState {
-    /// Orders logs as a Raft election does.
-    pub fn position(&self) -> (u64, u64) {
-        (self.last_term, self.last_index)
-    }
-
-    /// Whether the databases can't be of one history, in which the revision never falls. Restores of different snapshots
-    /// have equal logs.
-    pub fn contradicts(&self, other: &Self) -> bool {
-        let falls = |from: &Self, to: &Self| from.applied <= to.applied && from.revision > to.revision;
-        falls(self, other) || falls(other, self)
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

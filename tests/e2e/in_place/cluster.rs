@@ -12,7 +12,7 @@ use super::{Seen, files, launch_as, report, revert, switch, to_etcd, wait_for_re
 use crate::support::{self, binary};
 use crate::{concurrency, quoratectl};
 
-fn three_of(program: &Binary) -> Cluster {
+pub fn three_of(program: &Binary) -> Cluster {
     Cluster::of(program)
         .members(3)
         .heartbeat_ms(50)
@@ -22,14 +22,14 @@ fn three_of(program: &Binary) -> Cluster {
 }
 
 /// Repeats the write, because the members may be electing a leader.
-fn put(cluster: &Cluster, member: usize, key: &str) {
+pub fn put(cluster: &Cluster, member: usize, key: &str) {
     let rpc = cluster[member].rpc();
     wait::until("a write", LIMIT, || {
         handle().block_on(support::put(&rpc, key, "1")).ok()
     });
 }
 
-fn wait_ready(cluster: &mut Cluster, members: &[usize]) {
+pub fn wait_ready(cluster: &mut Cluster, members: &[usize]) {
     members.iter().for_each(|member| cluster[*member].wait_ready());
 }
 

@@ -6,8 +6,10 @@
 //! ```
 //!
 //! Only the founder converts. The others get its data as a Raft snapshot, so all begin with the same bytes. A switch is
-//! a vote for the founder's log, and [`verdict`] has the reasons why that is safe.
+//! a vote for the founder's log, and [`verdict`] has the reasons why that is safe. [`comparison`] makes sure that
+//! the founder's database is that of the others.
 
+mod comparison;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +20,7 @@ use http::StatusCode;
 use quorate_datadir::History;
 use quorate_datadir::convert::{EtcdDirectory, Plan};
 use quorate_datadir::survey::{ListedMember, Survey};
+use quorate_history::etcd::Content;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId, Url};
 use serde::{Deserialize, Serialize};
@@ -55,6 +58,8 @@ pub struct Waiting {
     pub name: String,
     /// `--convert-without`
     pub without: Vec<String>,
+    /// Release 0.4.0 sends none.
+    pub content: Option<Content>,
 }
 
 impl Waiting {
@@ -93,7 +98,8 @@ pub fn run(config: &Config, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> 
     let survey = directory.survey().clone();
     let cluster = ClusterId(survey.cluster);
     super::expect(config, cluster, || format!("etcd's data are of cluster {cluster}"))?;
-    let own = Waiting {
+    let mut own = Waiting {
+        content: Some(directory.checksums([survey.state.revision])),
         survey,
         name: config.name.clone(),
         without: config.convert_without.clone(),
@@ -107,6 +113,11 @@ pub fn run(config: &Config, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> 
     let mut logged: Option<(Vec<String>, Instant)> = None;
     let plan = loop {
         let contacts = contact(sources.peers, &members, own.survey.member);
+        let content = Some(directory.checksums(verdict::compared_revisions(&own, &contacts)));
+        if content != own.content {
+            own.content = content;
+            publish(Status::Waiting(own.clone()));
+        }
         let newest = verdict::newest_members(&own, &contacts);
         let unknown = Vec::from_iter(newest.iter().filter(|member| !members.contains(member)).cloned());
         if !unknown.is_empty() {

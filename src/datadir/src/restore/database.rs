@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcdfile::reader::Error as FileError;
@@ -14,6 +14,8 @@ use quorate_store::{RestoredLease, Restorer, SystemTables};
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::mvccpb::KeyValue;
 use quorate_types::proto::quorate::{Ancestry, Table, TableRecord};
+
+use super::checksums::{KeyChecksums, KeySummer};
 
 /// From now on users do not have to log in.
 pub fn switch_auth_off(tables: &mut SystemTables) {
@@ -35,6 +37,8 @@ pub struct Database {
     pub row_bytes: u64,
     pub system_tables: SystemTables,
     pub cluster: OldCluster,
+    /// Empty until [`Database::check_rows`].
+    pub checksums: KeyChecksums,
     /// Whether the keys of the v3 API are left out.
     pub is_v3_left_out: bool,
 }
@@ -143,12 +147,21 @@ impl Database {
             row_bytes,
             system_tables,
             cluster,
+            checksums: KeyChecksums::default(),
             is_v3_left_out: false,
         })
     }
 
-    /// Looks for records that contradict themselves, because a member's database has no checksums.
-    pub fn check_rows(&self) -> anyhow::Result<()> {
+    /// Looks for records that contradict themselves, because a member's database has no checksums. The same pass
+    /// computes those that members compare.
+    pub fn check_rows(mut self) -> anyhow::Result<Self> {
+        let mut summer = KeySummer::new(self.compacted, self.revision);
+        self.check_rows_into(&mut summer)?;
+        self.checksums = summer.finish();
+        Ok(self)
+    }
+
+    fn check_rows_into(&self, summer: &mut KeySummer) -> anyhow::Result<()> {
         if let Some(name) = &self.cluster.corrupt {
             anyhow::bail!("the record {name} is corrupt");
         }
@@ -164,17 +177,18 @@ impl Database {
             &mut visited,
             &mut |key, value| {
                 let (main, _, tombstone) = schema::parse_revision(key)?;
-                let fits = |pair: KeyValue| {
+                let fits = |pair: &KeyValue| {
                     if pair.key.is_empty() {
                         value.is_empty()
                     } else {
                         tombstone || pair.mod_revision == main
                     }
                 };
-                ensure!(
-                    KeyValue::decode(value).is_ok_and(fits),
-                    "the row of revision {main} is corrupt"
-                );
+                let pair = KeyValue::decode(value).ok().filter(fits);
+                let pair = pair.with_context(|| format!("the row of revision {main} is corrupt"))?;
+                if !pair.key.is_empty() {
+                    summer.add(main, &pair, tombstone);
+                }
                 Ok(())
             },
         )

@@ -12,7 +12,7 @@ use quorate_datadir::convert::Plan;
 use quorate_datadir::survey::ListedMember;
 use quorate_types::MemberId;
 
-use super::{Status, Switched, Waiting};
+use super::{Status, Switched, Waiting, comparison};
 
 #[derive(Clone, Debug)]
 pub enum Contact {
@@ -46,6 +46,12 @@ pub fn newest_members<'a>(own: &'a Waiting, contacts: &'a Contacts) -> &'a [List
     &newest.unwrap_or(own).survey.members
 }
 
+/// The revisions of all members. Those that others report count too, because this member may not reach every one.
+pub fn compared_revisions(own: &Waiting, contacts: &Contacts) -> Vec<i64> {
+    let contents = waiting(own, contacts).flat_map(|member| &member.content);
+    contents.flat_map(|content| content.keys.keys().copied()).collect()
+}
+
 /// `force`: `--force-new-cluster`.
 pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
     let members = newest_members(own, contacts);
@@ -77,7 +83,7 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
             Some(Contact::Quorate(Status::Waiting(other)))
                 if (other.survey.cluster, other.survey.member) == (own.survey.cluster, member.id) =>
             {
-                reasons.extend(difference(own, other));
+                reasons.extend(comparison::missed_restore(own, other));
                 present.insert(member.id, other);
             }
             // It was added and has never started, so it has no data. It joins when the others serve.
@@ -99,52 +105,30 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
         return Verdict::Wait(reasons);
     }
     let voters = || members.iter().filter(|member| !member.is_learner);
-    let candidates: Vec<_> = voters().filter_map(|member| present.get(&member.id)).collect();
-    if 2 * candidates.len() <= voters().count() {
+    let candidates: Vec<_> = voters().filter_map(|member| present.get(&member.id).copied()).collect();
+    let founder = candidates
+        .iter()
+        .max_by_key(|member| (member.survey.state.position(), member.survey.member));
+    let Some(founder) = founder.filter(|_| 2 * candidates.len() > voters().count()) else {
         return Verdict::Wait(vec![
             "the members that are left are no majority, so they may lack acknowledged writes: to accept that, stop all but \
              the one with the most advanced log, and start it with --force-new-cluster, and with all others in --convert-without"
                 .to_owned(),
         ]);
-    }
-    let founder = candidates
-        .iter()
-        .max_by_key(|member| (member.survey.state.position(), member.survey.member));
-    // A restore keeps the ids, so Raft's own guarantees are the evidence that these logs are of one history: a committed
-    // entry is on a majority, and in the most advanced log.
-    for member in present.values() {
-        let lacks = |other: &&&&Waiting| other.survey.state.last_index < member.survey.state.applied;
-        let lacking = candidates.iter().filter(lacks).count();
-        if 2 * lacking > voters().count() || founder.iter().any(lacks) {
-            let name = &member.name;
-            return Verdict::Wait(vec![format!(
-                "{name} has committed entries that the others lack, so they are not of one history: {MISSED_RESTORE}"
-            )]);
-        }
-    }
-    match founder.map(|founder| founder.survey.member) {
-        Some(founder) if founder != own.survey.member => {
-            Verdict::Wait(vec![format!("{} converts the data", name_of(founder))])
-        }
-        _ => Verdict::Found(plan(own, own.survey.members.clone(), &present)),
-    }
-}
-
-/// Why two members can't be of one history, although their ids say so.
-fn difference(own: &Waiting, other: &Waiting) -> Option<String> {
-    let (restored, missed) = match (own.survey.restored, other.survey.restored) {
-        (Some(_), None) => (&own.name, &other.name),
-        (None, Some(_)) => (&other.name, &own.name),
-        (ours, theirs) => {
-            let differs = ours != theirs || other.survey.state.contradicts(&own.survey.state);
-            let name = &other.name;
-            return differs.then(|| format!("{name} has data of another history: {MISSED_RESTORE}"));
-        }
     };
-    Some(format!(
-        "{restored} is fresh from a restore, and {missed} is not: restore one snapshot on all members. If etcd has served \
-         since that restore, run etcd on all members until {restored} has caught up"
-    ))
+    let compared = comparison::Members {
+        present: &Vec::from_iter(present.values().copied()),
+        candidates: &candidates,
+        voters: voters().count(),
+        founder,
+    };
+    match compared.objection() {
+        Some(reason) => Verdict::Wait(vec![reason]),
+        None if founder.survey.member == own.survey.member => {
+            Verdict::Found(plan(own, own.survey.members.clone(), &present))
+        }
+        None => Verdict::Wait(vec![format!("{} converts the data", name_of(founder.survey.member))]),
+    }
 }
 
 fn names(name_or_id: &str, member: &ListedMember) -> bool {
@@ -172,8 +156,6 @@ pub fn check_force(own: &Waiting) -> anyhow::Result<()> {
     );
     Ok(())
 }
-
-const MISSED_RESTORE: &str = "restore one snapshot on all members. Or stop the member that has missed a restore, and name it in --convert-without";
 
 const NO_MEMBER: &str =
     "the cluster does not list this member: if it was removed, empty its directory and add it again";
@@ -221,7 +203,7 @@ fn join(own: &Waiting, switched: &[(u64, &Switched)], name_of: impl Fn(u64) -> S
     let serving = plans().find(|peer| peer.serves);
     let compared = plans().find(|peer| {
         let compared = peer.plan.compared.get(&id);
-        compared.is_some_and(|then| then.position() == state.position() && !then.contradicts(state))
+        compared.is_some_and(|then| state.is_unchanged_since(then))
     });
     match serving.or(compared) {
         Some(peer) if peer.plan.members.iter().all(|member| member.id != id) => {

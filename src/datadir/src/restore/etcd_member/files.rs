@@ -54,7 +54,7 @@ impl Files {
     }
 
     pub fn open_database(&self) -> Result<Database> {
-        let opened = Database::open(&self.database).and_then(|database| database.check_rows().map(|()| database));
+        let opened = Database::open(&self.database).and_then(Database::check_rows);
         opened.map_err(|error| without_database(&self.database, &error))
     }
 

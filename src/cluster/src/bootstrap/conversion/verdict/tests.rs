@@ -1,5 +1,6 @@
 use super::*;
 use quorate_datadir::survey::{LogState, Survey};
+use quorate_history::etcd::Content;
 
 /// Member `id` of the cluster `m1`, `m2`, `m3`, whose log ends at this term and index.
 fn member(id: u64, term: u64, index: u64) -> Waiting {
@@ -26,6 +27,7 @@ fn member(id: u64, term: u64, index: u64) -> Waiting {
         },
         name: format!("m{id}"),
         without: Vec::new(),
+        content: None,
     }
 }
 
@@ -156,7 +158,7 @@ fn a_log_from_before_a_restore_does_not_win() {
     let of_later_term = applied(member(3, 7, 8), 5);
     assert_waits(&of_later_term, [waits(&one), waits(&two)], "m1 has committed entries");
     let with_fewer_writes = applied(member(3, 3, 11), 40);
-    assert_waits(&with_fewer_writes, [waits(&one), waits(&two)], "another history");
+    assert_waits(&with_fewer_writes, [waits(&one), waits(&two)], "the data of m3 differ");
     assert_eq!(
         founded(&longer, [waits(&one), waits(&applied(member(2, 2, 90), 80))]).founder,
         3
@@ -177,4 +179,39 @@ fn a_forced_start_waits_until_no_other_member_responds() {
     let forced = |other| decide(&one, &[other, down(3)].into(), true);
     assert!(matches!(forced((2, Contact::RunsEtcd)), Verdict::Wait(_)));
     assert!(matches!(forced(down(2)), Verdict::Found(plan) if plan.members.len() == 1));
+}
+
+/// A member at this revision, with its checksums of revisions 10 and 20.
+fn with_keys(id: u64, revision: u32, checksums: [Option<u32>; 2]) -> Waiting {
+    let mut member = member(id, 2, 30);
+    member.survey.state.applied = revision.into();
+    member.survey.state.revision = revision.into();
+    member.content = Some(Content {
+        keys: [10, 20].into_iter().zip(checksums).collect(),
+        ..Content::default()
+    });
+    member
+}
+
+#[test]
+fn a_member_that_has_stopped_early_tells_the_odd_one_only_if_the_difference_is_older() {
+    let early = with_keys(1, 10, [Some(1), None]);
+    let others = || [waits(&early), waits(&with_keys(2, 20, [Some(1), Some(2)]))];
+    assert_eq!(founded(&with_keys(3, 20, [Some(1), Some(2)]), others()).founder, 3);
+    assert_waits(&with_keys(3, 20, [Some(8), Some(9)]), others(), "--convert-without=m3");
+    assert_waits(
+        &with_keys(3, 20, [Some(1), Some(9)]),
+        others(),
+        "m2 and m3 have different data",
+    );
+}
+
+#[test]
+fn a_founder_waits_until_a_majority_has_confirmed_its_data() {
+    let early = |id| waits(&with_keys(id, 10, [Some(1), None]));
+    let [mut second, founder] = [2, 3].map(|id| with_keys(id, 20, [None, Some(2)]));
+    assert_eq!(founded(&founder, [early(1), waits(&second)]).founder, 3);
+    assert_waits(&founder, [early(1), early(2)], "can't be compared");
+    second.content.as_mut().unwrap().keys.remove(&10);
+    assert_waits(&founder, [early(1), waits(&second)], "are comparing");
 }

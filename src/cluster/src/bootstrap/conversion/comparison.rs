@@ -1,0 +1,122 @@
+//! Keeps a member from becoming the founder unless its data are those of the others, because they will replace theirs.
+//! [`quorate_history::etcd`] compares; this module says what follows.
+
+use quorate_history::etcd::{self, Evidence};
+use quorate_history::{Missing, Proof, Relation};
+
+use super::Waiting;
+
+const MISSED_RESTORE: &str = "restore one snapshot on all members. Or stop the member that has missed a restore, and name it in --convert-without";
+
+fn evidence(member: &Waiting) -> Evidence<'_> {
+    Evidence {
+        log: member.survey.state,
+        restored: member.survey.restored,
+        content: member.content.as_ref(),
+    }
+}
+
+fn compare(one: &Waiting, other: &Waiting) -> Relation {
+    etcd::compare(evidence(one), evidence(other))
+}
+
+/// This needs no third member, because a majority must not outvote a restore.
+pub fn missed_restore(own: &Waiting, other: &Waiting) -> Option<String> {
+    if compare(own, other) != Relation::Forked(Proof::Base) {
+        return None;
+    }
+    let (restored, missed) = match (own.survey.restored, other.survey.restored) {
+        (Some(_), None) => (&own.name, &other.name),
+        (None, Some(_)) => (&other.name, &own.name),
+        _ => return Some(format!("{} has data of another history: {MISSED_RESTORE}", other.name)),
+    };
+    Some(format!(
+        "{restored} is fresh from a restore, and {missed} is not: restore one snapshot on all members. If etcd has served \
+         since that restore, run etcd on all members until {restored} has caught up"
+    ))
+}
+
+pub struct Members<'a> {
+    /// All that take part in the switch.
+    pub present: &'a [&'a Waiting],
+    /// The voters among them.
+    pub candidates: &'a [&'a Waiting],
+    /// Including those that are gone.
+    pub voters: usize,
+    pub founder: &'a Waiting,
+}
+
+impl Members<'_> {
+    /// Why the founder must not convert, and the way on.
+    pub fn objection(&self) -> Option<String> {
+        self.lost_commits()
+            .or_else(|| self.differences())
+            .or_else(|| self.unconfirmed())
+    }
+
+    /// In one history, a committed entry is on a majority, and in the most advanced log.
+    fn lost_commits(&self) -> Option<String> {
+        let ahead = self.present.iter().find(|member| {
+            let lacks = |other: &Waiting| other.survey.state.lacks_commit_of(&member.survey.state);
+            let lacking = self.candidates.iter().filter(|other| lacks(other)).count();
+            2 * lacking > self.voters || lacks(self.founder)
+        })?;
+        Some(format!(
+            "{} has committed entries that the others lack, so they are not of one history: {MISSED_RESTORE}",
+            ahead.name
+        ))
+    }
+
+    fn differences(&self) -> Option<String> {
+        let mut forks = Vec::new();
+        let mut first = None;
+        for (place, one) in self.present.iter().enumerate() {
+            for other in &self.present[place + 1..] {
+                match compare(one, other) {
+                    Relation::Forked(proof) => {
+                        forks.push([one.survey.member, other.survey.member]);
+                        first.get_or_insert((&one.name, &other.name, proof));
+                    }
+                    Relation::Unknown(Missing::Checksum) => {
+                        return Some(format!("{} and {} are comparing their data", one.name, other.name));
+                    }
+                    Relation::Same | Relation::Behind | Relation::Unknown(_) => {}
+                }
+            }
+        }
+        let (one, other, proof) = first?;
+        let odd = etcd::odd_members(self.present.len(), &forks);
+        if odd.is_empty() {
+            return Some(format!(
+                "{one} and {other} have different data, because {proof}, and no majority shows which is right: start etcd \
+                 on all members again, and switch when all have caught up. If the same message returns, remove the member \
+                 with the wrong data from etcd, or restore one snapshot on all members"
+            ));
+        }
+        let odd = self.present.iter().filter(|member| odd.contains(&member.survey.member));
+        let odd = Vec::from_iter(odd.map(|member| member.name.as_str())).join(",");
+        Some(format!(
+            "the data of {odd} differ from the majority's, because {proof}: stop {odd}, and restart another member with \
+             --convert-without={odd}. When the others serve, start {odd} again to get their data. If {odd} should count \
+             instead, start etcd again, and restore one snapshot on all members"
+        ))
+    }
+
+    /// A member that has stopped long before the others can't be compared, so a majority is enough.
+    fn unconfirmed(&self) -> Option<String> {
+        let confirms = |member: &Waiting| match compare(self.founder, member) {
+            Relation::Same | Relation::Behind => true,
+            // Members of two releases must be able to switch together.
+            Relation::Unknown(Missing::Content) => true,
+            Relation::Forked(_) | Relation::Unknown(_) => false,
+        };
+        let confirming = self.candidates.iter().filter(|member| confirms(member)).count();
+        (2 * confirming <= self.voters).then(|| {
+            format!(
+                "the data of {} can't be compared with a majority's, because a compaction lies between their revisions: \
+                 start etcd on all members again, and switch when all have caught up",
+                self.founder.name
+            )
+        })
+    }
+}

@@ -1,0 +1,90 @@
+//! Members compare their databases before one of them replaces the others'.
+
+use std::fs;
+
+use quorate_kit::tools::{LastRelease, require};
+use quorate_kit::{Binary, Node, requires};
+
+use super::cluster::{put, three_of, wait_ready};
+use super::{Seen, files, launch_as, switch, wait_for_reason};
+use crate::concurrency;
+use crate::support::binary;
+
+/// Changes the last letter of a text wherever the member's database has it.
+fn damage(node: &Node, text: &str) {
+    let path = node.config.data_dir().join("member/snap/db");
+    let mut bytes = fs::read(&path).unwrap();
+    let places = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())));
+    assert!(!places.is_empty());
+    for at in places {
+        bytes[at + text.len() - 1] ^= 1;
+    }
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn a_member_with_other_data_is_named_and_gets_those_of_the_majority() {
+    requires!(Etcd34, Etcd37);
+    let _permit = concurrency::shared();
+    for (etcd, damaged, proof) in [
+        (Binary::oracle(), "balance=1000", "their keys differ"),
+        (Binary::etcd34(), "/permitted", "their users or roles differ"),
+    ] {
+        let mut cluster = three_of(&etcd);
+        let ctl = cluster[0].etcdctl();
+        ctl.ok(&["role", "add", "reader"]);
+        ctl.ok(&["role", "grant-permission", "reader", "read", "/permitted"]);
+        ctl.ok(&["put", "account", "balance=1000"]);
+        cluster.wait_equal();
+        let before = Seen::at(&cluster[0]).keys;
+        // With equal logs, the highest id becomes the founder.
+        let mut by_id = [0, 1, 2];
+        by_id.sort_by_key(|member| cluster.member_id(*member));
+        let [first, second, odd] = by_id;
+        for member in by_id {
+            cluster[member].terminate();
+        }
+        damage(&cluster[odd], damaged);
+        let originals = by_id.map(|member| files(&cluster[member].config.data_dir()));
+        (0..3).for_each(|member| launch_as(&mut cluster[member], &binary()));
+        let reason = format!("the data of m{odd} differ from the majority's, because {proof}");
+        (0..3).for_each(|member| wait_for_reason(&mut cluster[member], &reason));
+        assert_eq!(by_id.map(|member| files(&cluster[member].config.data_dir())), originals);
+
+        cluster[odd].terminate();
+        cluster[first].config.extra.push(format!("--convert-without=m{odd}"));
+        switch(&mut cluster[first]);
+        wait_ready(&mut cluster, &[first, second]);
+        cluster[odd].restart();
+        assert_eq!(Seen::at(&cluster[odd]).keys, before);
+        assert!(
+            cluster[odd]
+                .etcdctl()
+                .ok(&["role", "get", "reader"])
+                .contains("/permitted")
+        );
+    }
+}
+
+#[test]
+fn a_compaction_or_an_older_release_keeps_no_healthy_cluster_from_switching() {
+    requires!(Etcd34, Etcd37);
+    let Some(old) = require(LastRelease) else { return };
+    let _permit = concurrency::shared();
+    for second in [binary(), old] {
+        let mut cluster = three_of(&Binary::oracle());
+        put(&cluster, 0, "key");
+        switch(&mut cluster[0]);
+        put(&cluster, 1, "key");
+        let revision = Seen::at(&cluster[1]).revision;
+        cluster[1]
+            .etcdctl()
+            .ok(&["compact", "--physical", &revision.to_string()]);
+        let before = Seen::at(&cluster[2]).keys;
+        cluster[1].terminate();
+        launch_as(&mut cluster[1], &second);
+        switch(&mut cluster[2]);
+        wait_ready(&mut cluster, &[0, 1, 2]);
+        assert_eq!(Seen::at(&cluster[0]).keys, before);
+    }
+}
