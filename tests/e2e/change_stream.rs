@@ -3,7 +3,7 @@
 //! - [`migration`]: exact imports; [`inexact`]: the others; [`apiserver`]: one under a running kube-apiserver;
 //! - [`cutover`]: signals, crashes and rivals behind the fence; [`logins`]: users and roles;
 //! - [`standby`]: an import that keeps running; [`standby_search`]: generated actions of its operator;
-//!   [`v2`]: imports and snapshots of v2 data;
+//!   [`reconnections`]: a connection to the source ends at the worst moment; [`v2`]: imports and snapshots of v2 data;
 //! - [`backup`]: restores of generated histories; [`backup_faults`]: damaged backups, other writers, full disks;
 //!   [`backup_lineages`]: restored and unrelated clusters, and the last release;
 //!   [`s3`]: a real object store; [`staging`]: restores beside a running member, as the controller runs them.
@@ -20,6 +20,7 @@ mod inexact;
 mod logins;
 mod migration;
 mod proxy;
+mod reconnections;
 mod s3;
 mod staging;
 mod standby;

@@ -11,11 +11,10 @@ use quorate_history::{EpochId, Relation};
 use quorate_types::Error as ApiError;
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_types::proto::mvccpb::KeyValue;
-use quorate_types::proto::quorate::{Changes, Standby};
-use tokio::sync::mpsc;
+use quorate_types::proto::quorate::Standby;
 
 use crate::destination::Destination;
-use crate::source::{Source, Start};
+use crate::source::Source;
 use crate::{Error, pages};
 
 /// Beyond this, only the newest values are compared, because each reconnection would otherwise read the whole source.
@@ -55,19 +54,7 @@ pub async fn check(source: &Client, destination: &Destination, revision: i64) ->
 
 /// For a Quorate source. Its epochs show a rollback across a compaction too, and one that has lost only v2 keys or users.
 pub async fn check_epoch(source: &Source, standby: &Standby) -> Result<(), Error> {
-    let (sender, mut receiver) = mpsc::channel::<Changes>(1);
-    let first_checkpoint = async {
-        loop {
-            // The sender outlives this loop.
-            if let Some(checkpoint) = receiver.recv().await.and_then(|changes| changes.checkpoint) {
-                return checkpoint;
-            }
-        }
-    };
-    let present = tokio::select! {
-        error = source.read(Start::Now.into(), &sender) => return Err(error),
-        checkpoint = first_checkpoint => checkpoint,
-    };
+    let present = source.present().await?;
     let copied = Copied {
         index: standby.source_index,
         epoch: EpochId::if_known(standby.source_epoch),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use prost::Message;
 use quorate_client::Status;
+use quorate_history::epochs;
 use quorate_types::proto::etcdserverpb::StatusRequest;
 use quorate_types::proto::quorate::replicate::Step;
 use quorate_types::proto::quorate::{Changes, Diverge, ReplicationStatus, StandbySource};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::destination::{Destination, Writer};
 use crate::newer_base::NewerBase;
 use crate::owner::{Owner, last_cutover};
-use crate::source::{Connection, Purpose, Request, Source, Start};
+use crate::source::{ProvenConnection, Purpose, Request, Source, Start};
 use crate::{Error, Reporter, continuity, tables, verify};
 
 /// Changes that may wait for the destination. Most have 256 KiB or less.
@@ -38,12 +39,22 @@ pub struct Progress {
     pub checkpoints: u64,
     /// The number with which this process has written last. The status may show a successor already.
     pub(crate) writer: u64,
+    /// The connection of the stream, from its first checkpoint until it fails.
+    pub(crate) proven: Option<ProvenConnection>,
 }
 
 impl Progress {
     pub(crate) fn has_reached(&self, revision: i64) -> bool {
         self.status.revision >= revision && self.status.standby.is_some_and(|standby| standby.is_complete)
     }
+}
+
+/// When the keys of source and standby are compared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    Now,
+    /// As they arrive, by [`NewerBase`].
+    InBase,
 }
 
 pub struct Replicator<'a> {
@@ -56,8 +67,6 @@ pub struct Replicator<'a> {
     pub(crate) owner: Owner<'a>,
     has_seen_standby: Cell<bool>,
     has_begun: Cell<bool>,
-    /// A connection that is known to lead to the standby's history. A checkpoint sets it, and a failed stream clears it.
-    proven_on: Cell<Option<Connection>>,
     progress: watch::Sender<Progress>,
 }
 
@@ -78,7 +87,6 @@ impl<'a> Replicator<'a> {
             owner: Owner::new(source, destination, reporter),
             has_seen_standby: false.into(),
             has_begun: false.into(),
-            proven_on: None.into(),
             progress: watch::Sender::default(),
         }
     }
@@ -101,7 +109,7 @@ impl<'a> Replicator<'a> {
         loop {
             let last = self.owner.wait_for_others().await?;
             self.has_begun.set(false);
-            let error = self.run(Purpose::Follow).await;
+            let error = self.run(Purpose::Follow, None).await;
             // Two followers would take the standby from each other for ever.
             if !error.is_refusal(ApiError::StandbyTakenOver) || last_cutover(&self.unpromoted_status().await?) == last {
                 return Err(error);
@@ -123,40 +131,57 @@ impl<'a> Replicator<'a> {
 
     /// Replicates from a new stream until `work` ends.
     pub(crate) async fn during<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        self.run_during(Purpose::Follow, work).await
+        self.run_during(Purpose::Follow, self.progress().proven, work).await
     }
 
     /// Copies the source's current state, with the time that each lease has left. Other streams leave those times out,
     /// because they report no renewals.
-    pub(crate) async fn copy_last_changes(&self, purpose: Purpose) -> Result<ReplicationStatus, Error> {
+    pub(crate) async fn copy_last_changes(
+        &self,
+        purpose: Purpose,
+        proven: Option<ProvenConnection>,
+    ) -> Result<ReplicationStatus, Error> {
         let first_checkpoint = async { Ok(self.wait_for(|progress| progress.checkpoints > 0).await.status) };
-        self.run_during(purpose, first_checkpoint).await
+        self.run_during(purpose, proven, first_checkpoint).await
     }
 
-    async fn run_during<T>(&self, purpose: Purpose, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    async fn run_during<T>(
+        &self,
+        purpose: Purpose,
+        proven: Option<ProvenConnection>,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         self.progress.send_modify(|progress| progress.checkpoints = 0);
-        let done = tokio::select! {
+        tokio::select! {
             biased;
-            error = self.run(purpose) => return Err(error),
+            error = self.run(purpose, proven) => Err(error),
             done = work => done,
-        };
-        // A proxy may replace the connection while the stream goes on. The source is then still the same, and the next
-        // step need not compare the clusters behind the fence.
-        let is_streaming = self.progress().checkpoints > 0 && self.proven_on.get().is_some();
-        if is_streaming {
-            self.proven_on.set(Some(self.source.connection()));
         }
-        done
     }
 
-    async fn run(&self, purpose: Purpose) -> Error {
+    /// Proves the current connection while the stream runs. A proxy may have replaced the stream's own, and the next
+    /// stream would then compare the clusters behind the fence. `None`: it has to.
+    pub(crate) async fn prove_connection(&self) -> Result<Option<ProvenConnection>, Error> {
+        let Progress { status, proven, .. } = self.progress();
+        if proven.is_none() {
+            return Ok(None);
+        }
+        match self.prove(&status, proven, Keys::Now).await {
+            Ok((proven, _)) => Ok(Some(proven)),
+            Err(error) if error.is_transient() || matches!(error, Error::Gap) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn run(&self, purpose: Purpose, mut proven: Option<ProvenConnection>) -> Error {
         let mut has_gap = false;
         let mut backoff = BACKOFF;
         let mut failing_since = Instant::now();
         loop {
             let before = self.progress().checkpoints;
-            let Err(error) = self.run_stream(has_gap, purpose).await;
-            self.proven_on.set(None);
+            let Err(error) = self.run_stream(has_gap, purpose, proven.take()).await;
+            // A gRPC proxy keeps the connection, although the member behind it has restarted.
+            self.progress.send_modify(|progress| progress.proven = None);
             if self.progress().checkpoints > before {
                 has_gap = false;
                 backoff.reset();
@@ -187,7 +212,12 @@ impl<'a> Replicator<'a> {
         Ok(())
     }
 
-    async fn run_stream(&self, has_gap: bool, purpose: Purpose) -> Result<Infallible, Error> {
+    async fn run_stream(
+        &self,
+        has_gap: bool,
+        purpose: Purpose,
+        earlier: Option<ProvenConnection>,
+    ) -> Result<Infallible, Error> {
         let before = self.unpromoted_status().await?;
         if self.has_begun.get()
             && before
@@ -196,32 +226,19 @@ impl<'a> Replicator<'a> {
         {
             return Err(refusal(ApiError::StandbyTakenOver));
         }
-        // Before the standby gets a new writer, because a source that is away must not keep it from being promoted.
-        let (newest, connection) = self.check_position(&before).await?;
-        let is_proven = self.proven_on.get() == Some(connection);
         let mut needs_base = has_gap
             || !before
                 .standby
                 .is_some_and(|standby| standby.is_complete && !standby.is_promoted);
-        // In a base, the keys that the source has lost would look deleted. Only a comparison can clear the record.
-        if needs_base
-            && before
-                .standby
-                .is_some_and(|standby| standby.has_diverged && !standby.is_promoted)
-        {
-            return Err(Error::OtherHistory("an earlier comparison has failed".to_owned()));
-        }
-        if needs_base && self.has_copied_only_etcd(&before) {
-            return Err(Error::Other(anyhow!(
-                "the standby has copied an etcd, and can't be compared with the Quorate that has its place now, because \
-                 that has compacted the standby's revision. If it has the same data, set the standby up again with \
-                 empty data directories"
-            )));
-        }
-        if self.scope.has_v3 && !needs_base && !is_proven {
-            continuity::check(self.source.client()?, self.destination, before.revision).await?;
+        let keys = if needs_base { Keys::InBase } else { Keys::Now };
+        // Before the standby gets a new writer, because a source that is away must not keep it from being promoted.
+        let (mut proven, newest) = self.prove(&before, earlier, keys).await?;
+        let was_streaming = earlier.is_some_and(|earlier| self.source.is_current(earlier));
+        if needs_base {
+            self.check_base_is_comparable(&before).await?;
+        } else if self.scope.has_v3 && !was_streaming && !self.source.is_quorate() {
             let backlog = newest - before.revision;
-            if !self.source.is_quorate() && self.is_backlog_large(backlog, newest - before.compacted).await? {
+            if self.is_backlog_large(backlog, newest - before.compacted).await? {
                 self.reporter
                     .note(&format!("{backlog} revisions behind; continuing from a new base"));
                 needs_base = true;
@@ -233,7 +250,7 @@ impl<'a> Replicator<'a> {
             .status
             .standby
             .ok_or_else(|| anyhow!("the destination has not become a standby"))?;
-        let mut request = Request {
+        let request = Request {
             start: match self.scope.has_v3 {
                 false => Start::Now,
                 true if standby.is_complete && !needs_base => Start::After(writer.status.revision),
@@ -242,48 +259,71 @@ impl<'a> Replicator<'a> {
             users_version: standby.users_version,
             compacted: writer.status.compacted,
             purpose: if self.scope.has_v3 { purpose } else { Purpose::Follow },
-            checked_on: Some(connection),
         };
         let is_base = request.start == Start::Base || !standby.is_complete;
         let mut newer_base = None;
         if is_base && self.scope.has_v3 && writer.status.revision > 1 {
             newer_base = Some(NewerBase::new(self.destination, writer.status.revision).await?);
-            // Reading the standby can outlast a proxy's idle timeout. The base itself is compared as it arrives.
-            let (_, connection) = self.check_position(&before).await?;
-            request.checked_on = Some(connection);
+            // Reading the standby can outlast a proxy's idle timeout.
+            (proven, _) = self.prove(&before, Some(proven), Keys::InBase).await?;
         }
         let (sender, receiver) = mpsc::channel(QUEUED_CHANGES);
         let queue = Queue { receiver, held: None };
         tokio::select! {
-            error = self.source.read(request, &sender) => Err(error),
-            ended = self.write(&mut writer, queue, is_base, newer_base, newest) => ended,
+            error = self.source.read(proven, request, &sender) => Err(error),
+            ended = self.write(&mut writer, queue, is_base, newer_base, newest, proven) => ended,
         }
     }
 
-    /// Whether the source is Quorate, and the standby has data of etcd but no epoch yet. Only the keys can then tell a
-    /// switch in place from a restore, whose base would make the lost keys look deleted.
-    fn has_copied_only_etcd(&self, status: &ReplicationStatus) -> bool {
-        let lacks_epoch = status.standby.is_some_and(|record| record.source_index == 0);
-        self.scope.lineage != self.source.lineage && status.revision > 1 && lacks_epoch
+    /// In a base, the keys that the source has lost would look deleted. Fails if there is a sign of such a loss.
+    async fn check_base_is_comparable(&self, status: &ReplicationStatus) -> Result<(), Error> {
+        let Some(standby) = status.standby.filter(|standby| !standby.is_promoted) else {
+            return Ok(());
+        };
+        // Only a comparison can clear the record.
+        if standby.has_diverged {
+            return Err(Error::OtherHistory("an earlier comparison has failed".to_owned()));
+        }
+        // The standby has no epoch yet, and unlike etcd, Quorate leaves no mark of a restore in its base.
+        let has_copied_only_etcd =
+            self.scope.lineage != self.source.lineage && status.revision > 1 && standby.source_index == 0;
+        if has_copied_only_etcd && !epochs::reach_back_to(&self.source.present().await?, status.revision) {
+            return Err(Error::Other(anyhow!(
+                "the standby has copied an etcd, and can't be compared with the Quorate that has its place now, because \
+                 that has compacted the standby's revision. If it has the same data, set the standby up again with \
+                 empty data directories"
+            )));
+        }
+        Ok(())
     }
 
-    /// Fails if the source's revision or epoch shows another history. Returns that revision, and the connection.
-    async fn check_position(&self, standby: &ReplicationStatus) -> Result<(i64, Connection), Error> {
-        let (newest, _) = self.source.position().await?;
-        let connection = self.source.connection();
-        if self.scope.has_v3 && newest < standby.revision {
-            return Err(continuity::behind(newest, standby.revision));
-        }
-        if let Some(record) = standby
-            .standby
-            .filter(|record| record.source_index > 0 && !record.is_promoted)
+    /// Compares the source with the standby, unless `earlier` is still the connection. Also returns the source's revision.
+    async fn prove(
+        &self,
+        standby: &ReplicationStatus,
+        earlier: Option<ProvenConnection>,
+        keys: Keys,
+    ) -> Result<(ProvenConnection, i64), Error> {
+        let compare = async |newest| {
+            if self.scope.has_v3 && newest < standby.revision {
+                return Err(continuity::behind(newest, standby.revision));
+            }
+            if earlier.is_some_and(|earlier| self.source.is_current(earlier)) {
+                return Ok(newest);
+            }
+            let with_epoch = standby
+                .standby
+                .filter(|record| record.source_index > 0 && !record.is_promoted);
             // A source that has switched in place may have returned to etcd.
-            && self.source.is_quorate()
-            && self.proven_on.get() != Some(connection)
-        {
-            continuity::check_epoch(self.source, &record).await?;
-        }
-        Ok((newest, connection))
+            if let Some(record) = with_epoch.filter(|_| self.source.is_quorate()) {
+                continuity::check_epoch(self.source, &record).await?;
+            }
+            if self.scope.has_v3 && keys == Keys::Now {
+                continuity::check(self.source.client()?, self.destination, standby.revision).await?;
+            }
+            Ok(newest)
+        };
+        self.source.prove(compare).await
     }
 
     /// `revisions`: those that etcd still has, as far as the standby knows.
@@ -308,6 +348,7 @@ impl<'a> Replicator<'a> {
         mut is_base: bool,
         mut newer_base: Option<NewerBase>,
         newest: i64,
+        proven: ProvenConnection,
     ) -> Result<Infallible, Error> {
         loop {
             let mut changes = queue.next(writer.part_bytes, is_base).await;
@@ -343,12 +384,12 @@ impl<'a> Replicator<'a> {
             self.progress.send_modify(|progress| {
                 progress.status = writer.status;
                 progress.writer = writer.number;
-                progress.checkpoints += u64::from(has_checkpoint);
+                if has_checkpoint {
+                    progress.checkpoints += 1;
+                    progress.proven = Some(proven);
+                }
             });
             is_base &= !has_checkpoint;
-            if has_checkpoint {
-                self.proven_on.set(Some(self.source.connection()));
-            }
         }
     }
 }

@@ -1,9 +1,11 @@
 //! A cluster whose change stream is read.
 //!
+//! * `connection` — the proof that a connection leads to the reader's history;
 //! * `quorate` — Quorate sends the stream itself;
 //! * `etcd` — builds it from etcd's client API; [`v2`] — from listings of the v2 API;
 //! * `leases`, `users` — read those through the client API.
 
+mod connection;
 mod etcd;
 pub mod leases;
 mod quorate;
@@ -16,9 +18,11 @@ use std::sync::Arc;
 
 use quorate_client::{Client, Code, Status};
 use quorate_types::proto::etcdserverpb::{AuthUserListRequest, RangeRequest, ResponseHeader, StatusRequest};
-use quorate_types::proto::quorate::{Changes, ReplicationStatusRequest};
+use quorate_types::proto::quorate::{Changes, Checkpoint, ReplicationStatusRequest};
 use tokio::sync::mpsc;
 
+use self::connection::Connection;
+pub use self::connection::ProvenConnection;
 use self::etcd::users::UserPoller;
 use self::leases::LeaseTimes;
 use self::v2::V2Api;
@@ -47,15 +51,6 @@ pub struct Request {
     /// The compacted revision that the reader knows of. Finding it in etcd takes dozens of round trips.
     pub compacted: i64,
     pub purpose: Purpose,
-    /// The connection on which the reader has checked the source's history. The stream fails if it opens on another one.
-    pub checked_on: Option<Connection>,
-}
-
-/// Identifies a connection to the source. The next one may lead to a member that has been restored meanwhile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Connection {
-    endpoint: usize,
-    number: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +77,6 @@ impl From<Start> for Request {
             users_version: 0,
             compacted: 0,
             purpose: Purpose::Follow,
-            checked_on: None,
         }
     }
 }
@@ -162,22 +156,6 @@ impl Source {
         client.ok_or_else(|| Error::Source(Status::unimplemented("it serves only the v2 API")))
     }
 
-    /// The newest connection to the current endpoint.
-    pub fn connection(&self) -> Connection {
-        Connection {
-            endpoint: self.current.get(),
-            number: self.client().map_or(0, Client::connections_opened),
-        }
-    }
-
-    /// Fails if the connection has been replaced. An open stream needs no such check, because it ends with its connection.
-    fn check_connection(&self, expected: Option<Connection>) -> Result<(), Error> {
-        if expected.is_some_and(|expected| expected != self.connection()) {
-            return Err(Error::Source(Status::unavailable("the connection has ended")));
-        }
-        Ok(())
-    }
-
     pub fn use_next_endpoint(&self) {
         self.current.set((self.current.get() + 1) % self.clients.len().max(1));
     }
@@ -221,12 +199,39 @@ impl Source {
         }
     }
 
-    /// Sends the stream to `out`, until it fails. Dropping the future or the receiver ends it.
-    pub async fn read(&self, request: Request, out: &mpsc::Sender<Changes>) -> Error {
+    /// Sends the stream to `out`, until it fails. Dropping the future or the receiver ends it. It fails at once if it
+    /// opens on another connection than the proven one.
+    pub async fn read(&self, proven: ProvenConnection, request: Request, out: &mpsc::Sender<Changes>) -> Error {
+        self.read_on(Some(proven.connection()), request, out).await
+    }
+
+    /// The same for a reader that keeps the base apart from all that it has read before, and so needs no proof.
+    pub async fn read_separate_base(&self, out: &mpsc::Sender<Changes>) -> Error {
+        self.read_on(None, Start::Base.into(), out).await
+    }
+
+    /// A checkpoint with the ancestry, and with every write that was acknowledged before the call. Only for Quorate.
+    pub async fn present(&self) -> Result<Checkpoint, Error> {
+        let (sender, mut receiver) = mpsc::channel::<Changes>(1);
+        let first_checkpoint = async {
+            loop {
+                // The sender outlives this loop.
+                if let Some(checkpoint) = receiver.recv().await.and_then(|changes| changes.checkpoint) {
+                    return checkpoint;
+                }
+            }
+        };
+        tokio::select! {
+            error = self.read_on(None, Start::Now.into(), &sender) => Err(error),
+            checkpoint = first_checkpoint => Ok(checkpoint),
+        }
+    }
+
+    async fn read_on(&self, expected: Option<Connection>, request: Request, out: &mpsc::Sender<Changes>) -> Error {
         let read = async {
             match &self.kind {
-                Kind::Quorate => quorate::read(self, request, out).await,
-                Kind::Etcd => etcd::read(self, request, out).await,
+                Kind::Quorate => quorate::read(self, expected, request, out).await,
+                Kind::Etcd => etcd::read(self, expected, request, out).await,
                 Kind::V2(api) => v2::read(&**api, out).await,
             }
         };

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::backup::restore;
 use super::history::{Db, Generator};
 use super::{Tool, assert_has, config, fails, member_flags, ok, start, url};
+use crate::in_place;
 use crate::support::{TestDir, binary};
 
 fn once(node: &Node) -> String {
@@ -83,6 +84,24 @@ fn a_restore_passes_the_revisions_that_an_inexact_import_has_skipped() {
     let restored = restore(&dir, &format!("--revision={before}"));
     assert_eq!(state(&restored), "before");
     assert!(Db::of(&restored).revision() > seen);
+}
+
+#[test]
+fn a_backup_goes_on_after_the_way_back_and_another_switch_in_place() {
+    quorate_kit::requires!(Etcd37);
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let before = write_and_back_up(&dir, &node, "before");
+    node.terminate();
+    in_place::revert(&node);
+    in_place::launch_as(&mut node, &quorate_kit::Binary::oracle());
+    node.wait_ready();
+    Db::of(&node).put("written in etcd", "1", 0);
+    in_place::switch(&mut node);
+    node.wait_ready();
+    write_and_back_up(&dir, &node, "after");
+    assert_eq!(Db::of(&restore(&dir, "")).keys(0), Db::of(&node).keys(0));
+    assert_eq!(state(&restore(&dir, &format!("--revision={before}"))), "before");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::proxy::Proxy;
 use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
 use crate::support::{TestDir, binary};
 
-const FENCED: &str = "refuses writes now";
+pub const FENCED: &str = "refuses writes now";
 
 struct Clusters {
     old: Db,

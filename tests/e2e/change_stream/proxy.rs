@@ -1,31 +1,72 @@
-//! A TCP proxy with which a test holds back a command's requests.
+//! A TCP proxy with which a test holds back a command's requests, or ends its connections.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
 
-pub struct Proxy(TcpListener);
+use prost::Message;
+
+/// Clones are the same proxy.
+#[derive(Clone)]
+pub struct Proxy {
+    listener: Arc<TcpListener>,
+    redirected_to: Arc<Mutex<Option<SocketAddr>>>,
+    clients: Arc<Mutex<Vec<TcpStream>>>,
+}
 
 impl Proxy {
     pub fn bind() -> Self {
-        Self(TcpListener::bind("127.0.0.1:0").unwrap())
+        Self {
+            listener: Arc::new(TcpListener::bind("127.0.0.1:0").unwrap()),
+            redirected_to: Arc::default(),
+            clients: Arc::default(),
+        }
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.0.local_addr().unwrap()
+        self.listener.local_addr().unwrap()
     }
 
     /// Calls `hold` with the bytes of each read from a client, and forwards them when it returns.
     pub fn serve(self, server: SocketAddr, hold: impl Fn(&[u8]) + Clone + Send + 'static) {
         std::thread::spawn(move || {
-            for client in self.0.incoming().map(Result::unwrap) {
-                let Ok(server) = TcpStream::connect(server) else {
+            for client in self.listener.incoming().map(Result::unwrap) {
+                let Ok(server) = TcpStream::connect(self.redirected_to.lock().unwrap().unwrap_or(server)) else {
                     return;
                 };
+                self.clients.lock().unwrap().push(client.try_clone().unwrap());
                 forward(server.try_clone().unwrap(), client.try_clone().unwrap(), |_| {});
                 forward(client, server, hold.clone());
             }
         });
     }
+
+    pub fn close_connections(&self) {
+        for client in self.clients.lock().unwrap().drain(..) {
+            let _ = client.shutdown(Shutdown::Both);
+        }
+    }
+
+    /// Puts another server behind the address. Only the first call counts.
+    pub fn redirect(&self, server: SocketAddr) {
+        if self.redirected_to.lock().unwrap().replace(server).is_none() {
+            self.close_connections();
+        }
+    }
+
+    /// Lets open HTTP/2 streams go on, and sends new ones to a new connection. No long response may be on its way.
+    pub fn rotate_connections(&self) {
+        const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0];
+        for mut client in self.clients.lock().unwrap().drain(..) {
+            let _ = client.write_all(&GOAWAY);
+        }
+    }
+}
+
+/// Whether a request has the fields of this message, one after another.
+pub fn has(request: &[u8], message: &impl Message) -> bool {
+    let fields = message.encode_to_vec();
+    request.windows(fields.len()).any(|bytes| bytes == fields)
 }
 
 fn forward(mut from: TcpStream, mut to: TcpStream, hold: impl Fn(&[u8]) + Send + 'static) {

@@ -17,7 +17,7 @@ use rustix::process::Signal;
 
 use super::backup::RUN;
 use super::history::{Db, Generator, put};
-use super::proxy::Proxy;
+use super::proxy::{Proxy, has};
 use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
 use crate::in_place;
 use crate::support::{TestDir, binary, noise};
@@ -203,6 +203,9 @@ fn a_standby_follows_its_source_across_switches_in_place_and_the_way_back() {
         }
         source.wait_ready();
         history.write(&old, 20);
+        if round == 1 {
+            old.compact();
+        }
         let mut run = Tool::spawn(dir.path(), &format!("standby run {flags}"));
         run.wait_for("following");
         let last = old.put("round", &round.to_string(), 0);
@@ -248,7 +251,7 @@ fn a_standby_of_etcd_refuses_an_older_snapshot_that_quorate_has_restored() {
     }
 }
 
-fn copy_data(node: &mut Node, copy: &Path) {
+pub fn copy_data(node: &mut Node, copy: &Path) {
     node.terminate();
     let status = Command::new("cp")
         .arg("-a")
@@ -287,14 +290,13 @@ fn a_source_that_is_rolled_back_right_after_the_comparison_is_compared_again() {
             cluster_id: old.send(RangeRequest::range("\0", "\0")).header.unwrap().cluster_id,
             ..Default::default()
         };
-        let source_id = source_id.encode_to_vec();
         let (report_begin, begins) = mpsc::channel();
         let rolled_back = Arc::new(OnceLock::new());
         let gate = rolled_back.clone();
         let proxy = Proxy::bind();
         let mut run = Tool::spawn(dir.path(), &format!("{command} --endpoints={}", proxy.address()));
         proxy.serve(standby.address(), move |request| {
-            if request.windows(source_id.len()).any(|bytes| bytes == source_id) {
+            if has(request, &source_id) {
                 let _ = report_begin.send(());
                 gate.wait();
             }

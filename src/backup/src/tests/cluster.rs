@@ -109,11 +109,25 @@ impl Model {
 }
 
 impl Cluster for Model {
+    type Proven = ();
+
     fn identity(&self) -> (u64, u64) {
         (CLUSTER_ID, self.disk.borrow().lineage)
     }
 
-    async fn follow(&self, start: Start, out: mpsc::Sender<Changes>) -> Error {
+    async fn present(&self) -> Result<Checkpoint, Error> {
+        Ok(self.checkpoint())
+    }
+
+    async fn prove<E>(&self, compare: impl FnOnce(Checkpoint) -> Result<(), E>) -> Result<(), E> {
+        compare(self.checkpoint())
+    }
+
+    async fn read_base(&self, out: mpsc::Sender<Changes>) -> Error {
+        self.follow((), Start::Base, out).await
+    }
+
+    async fn follow(&self, (): (), start: Start, out: mpsc::Sender<Changes>) -> Error {
         let starts = self.starts.get();
         let mut checkpoint = self.checkpoint();
         let mut sent = match start {

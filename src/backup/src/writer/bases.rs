@@ -6,7 +6,6 @@ use std::time::Duration;
 use object_store::MultipartUpload;
 use quorate_history::Relation;
 use quorate_store::planted;
-use quorate_stream::source::Start;
 use quorate_types::Backoff;
 use quorate_types::proto::quorate::{Changes, Checkpoint};
 use tokio::sync::mpsc;
@@ -158,7 +157,7 @@ impl<C: Cluster> Writer<'_, C> {
     async fn store_data(&self, header: &BaseData) -> Result<(Checkpoint, u64)> {
         let mut upload = self.retrying_store.begin_upload(&header.name).await?;
         let (sender, receiver) = mpsc::channel(4);
-        let read = self.cluster.follow(Start::Base, sender);
+        let read = self.cluster.read_base(sender);
         // The stream ends when the receiver is dropped. Its own error matters only before that.
         let (error, uploaded) = tokio::join!(read, self.upload_base(header, receiver, &mut *upload));
         let uploaded = uploaded.and_then(|uploaded| uploaded.ok_or(Error::unavailable(error)));

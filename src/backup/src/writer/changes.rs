@@ -24,6 +24,12 @@ enum End {
     Failed(StreamError),
 }
 
+impl From<StreamError> for End {
+    fn from(error: StreamError) -> Self {
+        Self::Failed(error)
+    }
+}
+
 impl<C: Cluster> Writer<'_, C> {
     /// Returns only an error that no retry can mend.
     pub(super) async fn read_changes(&self) -> Error {
@@ -57,26 +63,30 @@ impl<C: Cluster> Writer<'_, C> {
         let stored = self.buffer.borrow().moment;
         let last_row = self.buffer.borrow().last_row.filter(|_| !planted!(RevisionIsIdentity));
         // The stream's own first checkpoint comes only after its rows, which may be uploaded by then.
-        match self
-            .cluster
-            .present()
-            .await
-            .map(|present| continuity::compare(stored, &present))
-        {
-            Ok(Relation::Same) => {}
-            Ok(Relation::Unknown(_)) if last_row.is_none() && revision > 1 => return End::Unproven,
+        let compare = |present| match continuity::compare(stored, &present) {
+            Relation::Same => Ok(()),
+            Relation::Unknown(_) if last_row.is_none() && revision > 1 => Err(End::Unproven),
             // One equal row is less of a proof than an epoch, so the latest state must not depend on it.
-            Ok(Relation::Unknown(_)) => self.buffer.borrow_mut().demand_base(),
-            Ok(Relation::Behind | Relation::Forked(_)) => return End::Diverged,
-            Err(error) => return End::Failed(error),
-        }
+            Relation::Unknown(_) => {
+                self.buffer.borrow_mut().demand_base();
+                Ok(())
+            }
+            Relation::Behind | Relation::Forked(_) => Err(End::Diverged),
+        };
+        let proven = match self.cluster.prove(compare).await {
+            Ok(proven) => proven,
+            Err(end) => return end,
+        };
         let start = match (revision, last_row) {
             (0, _) => Start::Now,
             (_, None) => Start::After(revision),
             (_, Some(_)) => Start::After(revision - 1),
         };
         let (sender, receiver) = mpsc::channel(4);
-        match tokio::join!(self.cluster.follow(start, sender), self.collect(receiver, last_row)) {
+        match tokio::join!(
+            self.cluster.follow(proven, start, sender),
+            self.collect(receiver, last_row)
+        ) {
             (_, Some(end)) => end,
             (StreamError::Source(status), None) if status.is(ApiError::FutureRevision) => End::Diverged,
             (error, None) => End::Failed(error),

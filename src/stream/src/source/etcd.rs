@@ -35,7 +35,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the watch may lag behind a revision that the member has reported.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>) -> Result<Infallible, Error> {
+pub async fn read(
+    source: &Source,
+    expected: Option<Connection>,
+    request: Request,
+    out: &mpsc::Sender<Changes>,
+) -> Result<Infallible, Error> {
     let client = source.client()?;
     let current = header(client).await.map_err(Error::Source)?.revision;
     let after = match request.start {
@@ -45,7 +50,7 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     // etcd 3.5 accepts a watch from the compacted revision, but has removed the deletions of that revision.
     client.send(probe(after.min(current))).await.map_err(Error::of_source)?;
     let watch = open_watch(client, after).await?;
-    source.check_connection(request.checked_on)?;
+    source.check_connection(expected)?;
     let spool = Spool::new()?;
     let unwatched = Cell::new(None);
     let mut forwarder = Forwarder {

@@ -8,14 +8,19 @@ use quorate_types::proto::quorate::{Changes, FollowRequest};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{Purpose, Request, Source, Start, send};
+use super::{Connection, Purpose, Request, Source, Start, send};
 use crate::Error;
 use crate::tables::{self, Records};
 
 /// A member sends a checkpoint every second. The first one waits for a sync of its disk.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>) -> Result<Infallible, Error> {
+pub async fn read(
+    source: &Source,
+    expected: Option<Connection>,
+    request: Request,
+    out: &mpsc::Sender<Changes>,
+) -> Result<Infallible, Error> {
     let client = source.client()?;
     let follow = FollowRequest {
         after_revision: match request.start {
@@ -30,7 +35,7 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     let opened = timeout(SILENCE_TIMEOUT, client.stream(follow)).await;
     let opened = opened.map_err(|_| unavailable("the member has not begun to send changes"))?;
     let mut responses = opened.map_err(Error::of_source)?;
-    source.check_connection(request.checked_on)?;
+    source.check_connection(expected)?;
     let mut users = Records::default();
     let mut v2_users = Records::default();
     let mut changes = Changes::default();
