@@ -127,6 +127,7 @@ pub struct Report {
     pub last_term: Option<u64>,
     pub last_index: Option<u64>,
     pub lost_disk: bool,
+    pub may_be_copy: bool,
     pub reasons: Vec<String>,
     pub leader: Option<String>,
     pub is_learner: bool,

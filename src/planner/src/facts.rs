@@ -109,6 +109,8 @@ pub struct Slot {
     /// The end of the member's log, if it reports one.
     pub last_entry: Option<LastEntry>,
     pub contents: Contents,
+    /// Its data list it at another address, as those of a copied namespace do.
+    pub may_be_copy: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

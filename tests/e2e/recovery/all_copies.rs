@@ -10,13 +10,6 @@ use crate::cluster::snapshots::write_until_purged;
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-fn copy_running(site: &mut Site, member: usize) -> PathBuf {
-    site.nodes[member].pause();
-    let copy = site.copy_disk(member);
-    site.nodes[member].resume();
-    copy
-}
-
 fn put_back(site: &mut Site, copies: &[PathBuf; 3]) {
     site.nodes.kill_all();
     ALL.iter().for_each(|member| site.roll_back(*member, &copies[*member]));
@@ -35,7 +28,7 @@ fn the_newest_copy_starts_last(elections: usize, writes_before_it: usize) -> (Si
     let mut site = Site::new(3, "new");
     site.check(&ALL);
     let kept = site.keys.clone();
-    let older = [0, 1].map(|member| copy_running(&mut site, member));
+    let older = [0, 1].map(|member| site.copy_running(member));
     (0..elections).for_each(|_| elect_next(&mut site));
     // Only through member 2, because a write through another member would be evidence of its rollback.
     (0..4).for_each(|_| site.write(2));
@@ -87,7 +80,7 @@ fn a_newest_copy_with_a_purged_log_does_not_overwrite_the_majority() {
     site.start(&[2]);
     site.check(&ALL);
     let kept = site.keys.clone();
-    let [first, second] = [0, 1].map(|member| copy_running(&mut site, member));
+    let [first, second] = [0, 1].map(|member| site.copy_running(member));
     (0..4).for_each(|_| elect_next(&mut site));
     write_until_purged(&site.nodes, 2);
     site.stop(&[2]);
@@ -110,12 +103,12 @@ fn a_copy_from_before_the_cluster_grew_does_not_serve_beside_the_others() {
         site.remove(member, 0);
     }
     site.check(&[0]);
-    let alone = copy_running(&mut site, 0);
+    let alone = site.copy_running(0);
     for member in [1, 2] {
         site.replace(member, 0);
     }
     site.check(&ALL);
-    let [second, third] = [1, 2].map(|member| copy_running(&mut site, member));
+    let [second, third] = [1, 2].map(|member| site.copy_running(member));
     put_back(&mut site, &[alone, second, third]);
     site.start(&[0]);
     site.start(&[1, 2]);

@@ -92,12 +92,7 @@ fn a_witness_that_returns_after_a_purge_keeps_the_writes_that_the_others_have_lo
     requires!(Etcd34);
     let mut site = Site::new(3, "new");
     site.check(&[0, 1, 2]);
-    let copies = [0, 1].map(|member| {
-        site.nodes[member].pause();
-        let copy = site.copy_disk(member);
-        site.nodes[member].resume();
-        copy
-    });
+    let copies = [0, 1].map(|member| site.copy_running(member));
     for _ in 0..10 {
         site.write(0);
     }

@@ -226,6 +226,13 @@ impl Site {
         copy
     }
 
+    pub fn copy_running(&mut self, member: usize) -> PathBuf {
+        self.nodes[member].pause();
+        let copy = self.copy_disk(member);
+        self.nodes[member].resume();
+        copy
+    }
+
     pub fn roll_back(&mut self, member: usize, copy: &Path) {
         self.nodes[member].wipe();
         fs::rename(copy, self.data_dir(member)).unwrap();

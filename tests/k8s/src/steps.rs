@@ -108,6 +108,7 @@ const STEPS: &[Step] = &[
     step("task-advice", "the runbook's advice for backups, restores and users", false, runbook::tasks),
     step("crowded", "a quorum on one node is spread", false, runbook::crowded),
     step("foreign", "a volume of another history, and two clusters under one name", false, foreign_data::foreign),
+    step("copied", "a namespace is copied with its volumes and Secrets", false, foreign_data::copied),
     step("space", "wrong settings are taken back; volume and quota grow", false, upkeep::space),
     step("partition", "a member that is cut off gets no clients", false, upkeep::partition),
     step("many", "the controller's memory with 100 clusters", false, upkeep::many),

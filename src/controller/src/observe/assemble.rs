@@ -155,6 +155,7 @@ fn slots(
         let last_entry = report.and_then(|report| report.last_term.zip(report.last_index));
         slot.last_entry = last_entry.map(|(term, index)| LastEntry { term, index });
         slot.contents = report.map(contents).unwrap_or_default();
+        slot.may_be_copy = report.is_some_and(|report| report.may_be_copy);
         let is_ready = match report {
             // A member that responds is on a Node that works, whatever Kubernetes thinks of it.
             Some(_) => Some(true),

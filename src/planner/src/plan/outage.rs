@@ -5,6 +5,14 @@ use super::problems::{MANUAL, Problem, summary};
 use crate::facts::{LastEntry, MemberState, Ordinal, Slot, World};
 
 pub(super) fn quorum_lost(world: &World, problems: &[Problem]) -> String {
+    if let Some((pod, _)) = world.slots.iter().find(|(_, slot)| slot.may_be_copy) {
+        return format!(
+            "the volume of {} may be a copy, because its data list the members at other addresses. To make the copy a \
+             cluster of its own, run 'kubectl quorate recover {}' or create a QuorateRecovery: see 'Lost quorum' {MANUAL}",
+            world.pod_name(*pod),
+            world.name
+        );
+    }
     let voters: Vec<_> = world.members().iter().filter(|member| !member.is_learner).collect();
     // A member that starts without a quorum gives no members table. Then each volume may be that of a voter.
     let is_known = !voters.is_empty();

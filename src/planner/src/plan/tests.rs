@@ -70,6 +70,7 @@ fn slot(ordinal: u32, member_state: MemberState) -> Slot {
             leaves: None,
         }),
         member_state,
+        may_be_copy: false,
         last_entry: None,
         contents: Default::default(),
     }

@@ -81,6 +81,7 @@ impl Observer {
             let slot = Slot {
                 pod: self.pod(kube, ordinal),
                 claim: self.claim(kube, ordinal),
+                may_be_copy: false,
                 last_entry: None,
                 contents: Default::default(),
                 member_state: if blind.to_member == Some(ordinal) {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use serde_json::json;
+
 use crate::kubectl::attempt;
 use crate::release::Release;
 use crate::settings::Settings;
@@ -66,4 +68,38 @@ pub fn foreign(settings: &Settings) -> String {
     release.wait_healthy(3);
     release.assert_all_have(3, "history", "second");
     "OtherHistory, SplitBrain".to_owned()
+}
+
+/// As Velero restores a namespace under another name.
+pub fn copied(settings: &Settings) -> String {
+    let [live, drill] = ["copied-live", "copied-drill"].map(|name| Release::of_object(settings, name, &json!({})));
+    live.wait_healthy(3);
+    live.put("who", "production");
+    // Its first cluster only provides the volumes.
+    drill.wait_healthy(3);
+    drill.kubectl(&["delete", "quoratecluster/kv", "--cascade=foreground"]);
+    drill.wait_pods(0);
+    drill.kubectl(&["delete", "secrets,configmaps", "--all"]);
+    for pod in ["kv-0", "kv-1", "kv-2"] {
+        copy(&live.volume(pod), &drill.volume(pod));
+    }
+    let secrets = live.get(&["secrets"]).unwrap()["items"].as_array().unwrap().clone();
+    for mut object in secrets
+        .into_iter()
+        .chain([live.get(&["configmap/kv-cluster"]).unwrap()])
+    {
+        let metadata = object["metadata"].as_object_mut().unwrap();
+        metadata.retain(|field, _| ["name", "labels", "annotations"].contains(&field.as_str()));
+        drill.apply_object(&object);
+    }
+    let starts = live.starts();
+    drill.apply(&json!({}));
+    drill.wait_status("may be a copy");
+    drill.plugin(&["recover", "kv", "--yes"]).unwrap();
+    drill.wait_healthy(3);
+    drill.assert_all_have(3, "who", "production");
+    drill.put("who", "drill");
+    live.assert_all_have(3, "who", "production");
+    assert_eq!(live.starts(), starts);
+    "the copy waits, and is recovered as a cluster of its own".to_owned()
 }

@@ -169,6 +169,19 @@ fn a_lost_majority_names_the_survivors_and_the_way_out() {
 }
 
 #[test]
+fn a_copied_namespace_is_told_how_to_continue() {
+    let world = healthy(1).reports(0, MemberState::Starting).with(|world| {
+        world.table = Membership::Unknown;
+        world.slot(0).may_be_copy = true;
+    });
+    let verdict = reports(&world, ConditionType::Available);
+    assert!(
+        verdict.contains("kv-0 may be a copy") && verdict.contains("recover kv"),
+        "{verdict}"
+    );
+}
+
+#[test]
 fn old_volumes_without_a_binding_are_no_new_cluster() {
     let world = healthy(3)
         .waits(0)

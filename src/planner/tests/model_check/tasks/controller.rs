@@ -140,6 +140,7 @@ impl Model {
                 leaves: None,
             }),
             member_state,
+            may_be_copy: false,
             last_entry: matches!(contents, Contents::Data { .. }).then_some(LastEntry { term: 1, index: 1 }),
             contents,
         }
