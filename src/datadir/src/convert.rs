@@ -47,7 +47,7 @@ pub struct EtcdDirectory {
     paths: Paths,
     swap: Swap,
     survey: Survey,
-    user_checksum: etcd::Content,
+    table_checksums: etcd::Content,
     key_checksums: KeyChecksums,
     content: Content,
     /// etcd locks its database exclusively, so it can't start meanwhile.
@@ -78,13 +78,13 @@ impl EtcdDirectory {
         swap.discard_staged()?;
         info!(path = %root.display(), "the data directory is etcd's; checking it");
         let mut source = Source::of_etcd(root, wal_dir)?;
-        let (user_checksum, key_checksums) = source.take_checksums()?;
+        let (survey, table_checksums, key_checksums) = source.survey()?;
         let database_lock = File::open(paths.member.join("snap/db")).context("open etcd's database")?;
         database_lock.try_lock_shared().context("lock etcd's database")?;
         check_space(root, source.bytes_needed() + SPARE_BYTES)?;
         Ok(Some(Self {
-            survey: source.survey()?,
-            user_checksum,
+            survey,
+            table_checksums,
             key_checksums,
             content: Content::Read(Box::new(source)),
             paths,
@@ -102,7 +102,7 @@ impl EtcdDirectory {
         let at = |revision| (revision, self.key_checksums.at(revision));
         etcd::Content {
             keys: revisions.into_iter().map(at).collect(),
-            ..self.user_checksum
+            ..self.table_checksums
         }
     }
 

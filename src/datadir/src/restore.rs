@@ -325,17 +325,15 @@ impl Source {
         })
     }
 
-    pub(crate) fn survey(&self) -> anyhow::Result<Survey> {
-        self.etcd
-            .as_ref()
-            .context("the source is no member of etcd")?
-            .survey(&self.database)
-    }
-
-    /// The checksums of the users, and those of the keys.
-    pub(crate) fn take_checksums(&mut self) -> anyhow::Result<(Content, KeyChecksums)> {
-        let users = checksums::of_users(&self.database.system_tables.auth).context("read etcd's users")?;
-        Ok((users, std::mem::take(&mut self.database.checksums)))
+    /// What members compare: the state of the files, the checksums of users and leases, and those of the keys.
+    pub(crate) fn survey(&mut self) -> anyhow::Result<(Survey, Content, KeyChecksums)> {
+        let etcd = self.etcd.as_ref().context("the source is no member of etcd")?;
+        let keys = std::mem::take(&mut self.database.checksums);
+        Ok((
+            etcd.survey(&self.database)?,
+            etcd.table_checksums(&self.database)?,
+            keys,
+        ))
     }
 
     pub(crate) fn warnings(&self) -> &[String] {

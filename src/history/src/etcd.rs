@@ -32,6 +32,12 @@ impl LogState {
         self.position() == then.position() && !self.contradicts(then)
     }
 
+    /// Whether the logs lead from both databases to a common entry.
+    fn meets(&self, other: &Self) -> bool {
+        let overlaps = !self.lacks_commit_of(other) && !other.lacks_commit_of(self);
+        self.applied == other.applied || self.last_term == other.last_term && overlaps
+    }
+
     /// In one history, the revision never falls.
     fn contradicts(&self, other: &Self) -> bool {
         let falls = |from: &Self, to: &Self| from.applied <= to.applied && from.revision > to.revision;
@@ -44,9 +50,26 @@ impl LogState {
 pub struct Content {
     /// Of the keys that exist at each member's revision. `None` if this member has compacted that, or not reached it.
     pub keys: BTreeMap<i64, Option<u32>>,
-    /// Of the users, roles and permissions at `auth_revision`.
+    /// Of the users, roles and permissions at the end of the log.
     pub users: u32,
     pub auth_revision: u64,
+    pub is_auth_enabled: bool,
+    /// The log changes the users after the database's last entry, so that change may never have been committed.
+    pub has_unapplied_users: bool,
+    /// Of the leases' ids. `None` if the log grants or revokes one after the database's last entry.
+    pub leases: Option<u32>,
+}
+
+impl Content {
+    fn has_same_users(&self, other: &Self) -> bool {
+        self.users == other.users && self.is_auth_enabled == other.is_auth_enabled
+    }
+
+    /// Whether later entries can have turned these users into the others. Each raises the auth revision, except `auth enable`.
+    fn users_may_become(&self, later: &Self) -> bool {
+        let keeps_auth = later.is_auth_enabled || !self.is_auth_enabled;
+        self.users == later.users && keeps_auth || self.auth_revision < later.auth_revision
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,8 +92,27 @@ pub fn compare(ours: Evidence<'_>, theirs: Evidence<'_>) -> Relation {
     let Some((own, other)) = ours.content.zip(theirs.content) else {
         return Relation::Unknown(Missing::Content);
     };
-    if own.auth_revision == other.auth_revision && own.users != other.users {
+    // A deposed leader's last entries may be in no other log.
+    let precedes = |log: LogState, content: &Content, later: LogState| {
+        log.position() <= later.position() && (log.last_term == later.last_term || !content.has_unapplied_users)
+    };
+    let users_fit = match (
+        precedes(ours.log, own, theirs.log),
+        precedes(theirs.log, other, ours.log),
+    ) {
+        (true, true) => own.has_same_users(other),
+        _ if ours.log.meets(&theirs.log) && !own.has_unapplied_users && !other.has_unapplied_users => {
+            own.has_same_users(other)
+        }
+        (true, false) => own.users_may_become(other),
+        (false, true) => other.users_may_become(own),
+        (false, false) => true,
+    };
+    if !users_fit {
         return Relation::Forked(Proof::Users);
+    }
+    if ours.log.meets(&theirs.log) && own.leases.zip(other.leases).is_some_and(|(own, other)| own != other) {
+        return Relation::Forked(Proof::Leases);
     }
     let revision = ours.log.revision.min(theirs.log.revision);
     match own.keys.get(&revision).zip(other.keys.get(&revision)) {
@@ -97,6 +139,51 @@ pub fn odd_members(members: usize, forks: &[[u64; 2]]) -> BTreeSet<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn users_may_differ_only_by_entries_that_one_log_lacks() {
+        let member = |(last_term, last_index), users, auth_revision, is_auth_enabled| {
+            let log = LogState {
+                last_term,
+                last_index,
+                applied: 5,
+                revision: 1,
+            };
+            let keys = [(1, Some(0))].into();
+            (
+                log,
+                Content {
+                    keys,
+                    users,
+                    auth_revision,
+                    is_auth_enabled,
+                    has_unapplied_users: true,
+                    leases: None,
+                },
+            )
+        };
+        fn evidence((log, content): &(LogState, Content)) -> Evidence<'_> {
+            Evidence {
+                log: *log,
+                restored: None,
+                content: Some(content),
+            }
+        }
+        let good = member((2, 10), 0xa, 7, true);
+        let forked = Relation::Forked(Proof::Users);
+        for (case, other, expected) in [
+            ("skipped a change", member((2, 10), 0xb, 6, true), forked),
+            ("the same with a longer log", member((2, 11), 0xb, 6, true), forked),
+            ("skipped auth enable", member((2, 10), 0xa, 7, false), forked),
+            ("also with a longer log", member((2, 11), 0xa, 7, false), forked),
+            ("repeated a change", member((2, 10), 0xa, 8, true), Relation::Same),
+            ("lags", member((2, 8), 0xb, 6, false), Relation::Same),
+            ("was deposed", member((1, 8), 0xb, 7, true), Relation::Same),
+        ] {
+            assert_eq!(compare(evidence(&good), evidence(&other)), expected, "{case}");
+            assert_eq!(compare(evidence(&other), evidence(&good)), expected, "{case}");
+        }
+    }
 
     #[test]
     fn only_a_majority_that_agrees_makes_a_member_odd() {

@@ -47,6 +47,8 @@ pub enum Proof {
     Revisions,
     #[error("their users or roles differ")]
     Users,
+    #[error("their leases differ")]
+    Leases,
 }
 
 /// The evidence that a comparison lacks.

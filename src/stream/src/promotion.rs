@@ -14,7 +14,7 @@ use crate::cutover::{Transfer, Withdrawal};
 use crate::destination::Destination;
 use crate::replicator::Replicator;
 use crate::source::leases::{self, Expiry};
-use crate::source::{ProvenConnection, Purpose, users};
+use crate::source::{Purpose, users};
 pub use crate::verify::Evidence;
 use crate::{Error, verify};
 
@@ -45,8 +45,6 @@ pub struct Promotion<'a> {
     /// The id of the cutover's alarm; 0 without one.
     fence: u64,
     source_digest: u32,
-    /// Spares the next stream its comparison.
-    proven: Option<ProvenConnection>,
     pub summary: Summary,
 }
 
@@ -56,7 +54,6 @@ impl<'a> Promotion<'a> {
             replicator,
             fence: fence.unwrap_or(0),
             source_digest: 0,
-            proven: None,
             summary: Summary::default(),
         }
     }
@@ -81,7 +78,6 @@ impl<'a> Promotion<'a> {
             .refresh_all(source.client()?)
             .await
             .map_err(Error::Source)?;
-        self.proven = replicator.prove_connection().await?;
         for _ in 0..CATCH_UPS_MAX {
             let (newest, _) = source.position().await?;
             let begun = Instant::now();
@@ -124,8 +120,7 @@ impl Transfer for Promotion<'_> {
                 with_grace: is_recorded,
             },
         };
-        let status = replicator.copy_last_changes(purpose, self.proven).await?;
-        self.proven = replicator.progress().proven;
+        let status = replicator.copy_last_changes(purpose).await?;
         self.summary.standby = status.standby.unwrap_or_default();
         if let Some(api) = replicator.source.v2_api() {
             self.summary.keys = verify::v2_keys(api).await?;

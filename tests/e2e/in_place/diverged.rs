@@ -3,21 +3,24 @@
 use std::fs;
 
 use quorate_kit::tools::{LastRelease, require};
-use quorate_kit::{Binary, Node, requires};
+use quorate_kit::{Binary, Node, http, requires};
 
 use super::cluster::{put, three_of, wait_ready};
 use super::{Seen, files, launch_as, switch, wait_for_reason};
 use crate::concurrency;
 use crate::support::binary;
 
-/// Changes the last letter of a text wherever the member's database has it.
-fn damage(node: &Node, text: &str) {
+/// The key of lease 1 in etcd's database, and the id in its value.
+const LEASE_RECORD: &[u8] = b"\0\0\0\0\0\0\0\x01\x08\x01";
+
+/// Changes the last byte of a text wherever the member's database has it.
+fn damage(node: &Node, text: &[u8]) {
     let path = node.config.data_dir().join("member/snap/db");
     let mut bytes = fs::read(&path).unwrap();
-    let places = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())));
+    let places = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(text)));
     assert!(!places.is_empty());
     for at in places {
-        bytes[at + text.len() - 1] ^= 1;
+        bytes[at + text.len() - 1] ^= 2;
     }
     fs::write(path, bytes).unwrap();
 }
@@ -27,13 +30,22 @@ fn a_member_with_other_data_is_named_and_gets_those_of_the_majority() {
     requires!(Etcd34, Etcd37);
     let _permit = concurrency::shared();
     for (etcd, damaged, proof) in [
-        (Binary::oracle(), "balance=1000", "their keys differ"),
-        (Binary::etcd34(), "/permitted", "their users or roles differ"),
+        (Binary::oracle(), &b"balance=1000"[..], "their keys differ"),
+        (Binary::etcd34(), b"/permitted", "their users or roles differ"),
+        (Binary::oracle(), LEASE_RECORD, "their leases differ"),
     ] {
         let mut cluster = three_of(&etcd);
         let ctl = cluster[0].etcdctl();
         ctl.ok(&["role", "add", "reader"]);
         ctl.ok(&["role", "grant-permission", "reader", "read", "/permitted"]);
+        let grant = http::request(
+            cluster[0].address(),
+            "POST",
+            "/v3/lease/grant",
+            &[],
+            br#"{"ID":1,"TTL":600}"#,
+        );
+        assert_eq!(grant.unwrap().status, 200);
         ctl.ok(&["put", "account", "balance=1000"]);
         cluster.wait_equal();
         let before = Seen::at(&cluster[0]).keys;
@@ -41,8 +53,10 @@ fn a_member_with_other_data_is_named_and_gets_those_of_the_majority() {
         let mut by_id = [0, 1, 2];
         by_id.sort_by_key(|member| cluster.member_id(*member));
         let [first, second, odd] = by_id;
-        for member in by_id {
-            cluster[member].terminate();
+        // The leader stops last, because a handover would append an entry.
+        let leader = cluster.wait_leader();
+        for offset in [1, 2, 0] {
+            cluster[(leader + offset) % 3].terminate();
         }
         damage(&cluster[odd], damaged);
         let originals = by_id.map(|member| files(&cluster[member].config.data_dir()));

@@ -6,7 +6,9 @@ use std::hash::{BuildHasher, RandomState};
 use anyhow::Result;
 use bytes::Bytes;
 use prost::Message;
+use quorate_etcdfile::schema;
 use quorate_history::etcd::Content;
+use quorate_store::RestoredLease;
 use quorate_types::proto::authpb::{Role, User};
 use quorate_types::proto::mvccpb::KeyValue;
 
@@ -74,6 +76,7 @@ impl KeySummer {
 pub fn of_users(records: &[(Bytes, Bytes, Bytes)]) -> Result<Content> {
     let mut content = Content::default();
     for (bucket, name, value) in records {
+        content.is_auth_enabled |= schema::is_auth_on(bucket, name, value);
         let grants: Vec<Vec<u8>> = match (&bucket[..], &name[..]) {
             (b"authUsers", _) => User::decode(&value[..])?.roles.into_iter().map(Vec::from).collect(),
             (b"authRoles", _) => {
@@ -92,6 +95,12 @@ pub fn of_users(records: &[(Bytes, Bytes, Bytes)]) -> Result<Content> {
             .fold(content.users, u32::wrapping_add);
     }
     Ok(content)
+}
+
+/// TTLs are left out, because each member raises a short one to its own minimum.
+pub fn of_leases(leases: &[RestoredLease]) -> u32 {
+    let parts = leases.iter().map(|lease| checksum(&[&lease.id.to_be_bytes()]));
+    parts.fold(0, u32::wrapping_add)
 }
 
 /// CRCs are linear, so the same damage in two rows could cancel out in a sum. The last step mixes the bits.

@@ -23,6 +23,7 @@ use prost::Message;
 use quorate_etcdfile::schema::StoredMember;
 use quorate_etcdfile::wal::Log;
 use quorate_etcdfile::{raft, v3};
+use quorate_history::etcd::Content;
 use quorate_store::backend::Applied;
 use quorate_store::tables::v2::Tree;
 use quorate_store::{Applier, Store};
@@ -32,6 +33,7 @@ use quorate_types::proto::etcdserverpb::AlarmType;
 use self::apply_checks::ApplyChecks;
 use self::files::Files;
 use self::writes::{ReplayError, Writer};
+use super::checksums;
 use super::database::Database;
 use super::v2_store::V2Store;
 use crate::survey::{ListedMember, LogState, Survey};
@@ -47,6 +49,9 @@ pub struct EtcdMember {
     keys: V2Store,
     /// Whether the log has writes of the v3 API that the database lacks.
     pub has_writes: bool,
+    /// The same for grants and revocations of leases, and for changes of users.
+    changes_leases: bool,
+    changes_users: bool,
     /// Warnings for the user about the result.
     pub warnings: Vec<String>,
     /// One more, unless the other members' logs are compared with this one.
@@ -85,17 +90,23 @@ impl EtcdMember {
             log,
             keys,
             has_writes: false,
+            changes_leases: false,
+            changes_users: false,
             warnings: Vec::new(),
             undecided_entries: None,
         };
         etcd.check_end(&database, is_backup)
             .map_err(|error| etcd.files.without_log(&error))?;
         let mut has_writes = false;
-        let checks = etcd.replay_v3(|_, _, _| {
+        let mut changes_leases = false;
+        let checks = etcd.replay_v3(|_, _, write| {
+            changes_leases |= matches!(write, v3::Write::LeaseGrant(_) | v3::Write::LeaseRevoke(_));
             has_writes = true;
             Ok(())
         })?;
         etcd.has_writes = has_writes;
+        etcd.changes_leases = changes_leases;
+        etcd.changes_users = checks.users.records() != etcd.checks.users.records();
         etcd.check_alarms(&checks)?;
         database.cluster.member = etcd.member();
         database.system_tables.auth = checks.users.records();
@@ -200,6 +211,16 @@ impl EtcdMember {
                 revision: database.revision,
             },
             members: database.cluster.members.values().map(listed).collect(),
+        })
+    }
+
+    /// The checksums of all but the keys.
+    pub fn table_checksums(&self, database: &Database) -> Result<Content> {
+        let tables = &database.system_tables;
+        Ok(Content {
+            has_unapplied_users: self.changes_users,
+            leases: (!self.changes_leases).then(|| checksums::of_leases(&tables.leases)),
+            ..checksums::of_users(&tables.auth).context("read etcd's users")?
         })
     }
 

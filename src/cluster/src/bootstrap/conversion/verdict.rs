@@ -192,7 +192,9 @@ fn join(own: &Waiting, switched: &[(u64, &Switched)], name_of: impl Fn(u64) -> S
                  to-etcd` there. If the others still serve with Quorate, remove this member and add it again"
             )
         } else {
-            "this directory is an old copy, so remove this member, empty the directory and add it again".to_owned()
+            "this directory is an old copy. If the member runs elsewhere, stop this process, and use `quoratectl import \
+             --data-dir` to make the copy a cluster of its own. Otherwise remove this member, empty the directory and add \
+             it again".to_owned()
         };
         return Verdict::Wait(vec![format!(
             "{peer} has data in which this member has already served: {advice}"

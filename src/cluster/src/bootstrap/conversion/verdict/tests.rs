@@ -112,7 +112,7 @@ fn a_restore_joins_no_cluster_with_other_data() {
     let mut restored = one.clone();
     restored.survey.restored = Some(1);
     assert_waits(&restored, served(), "restore the snapshot on all");
-    assert_waits(&one, served(), "an old copy");
+    assert_waits(&one, served(), "an old copy. If the member runs elsewhere");
     assert_waits(&member(1, 2, 9), served(), "stop m2 and run `quoratectl to-etcd`");
     let mut other = two.clone();
     other.survey.state.revision += 1;
