@@ -75,7 +75,7 @@ pub async fn decide(
     status: &ReplicationStatus,
     only_v2: bool,
 ) -> Result<Plan, Error> {
-    let identity = (source.cluster_id, source.lineage);
+    let identity = (source.cluster_id, source.lineage());
     if source.is_quorate() && identity == (status.cluster_id, status.lineage) {
         return Err(anyhow!(SAME_CLUSTER).into());
     }
@@ -134,7 +134,7 @@ pub async fn decide(
         _ if !is_empty => Plan::Inexact("the new cluster has data or a history of its own"),
         _ => Plan::Exact(StandbySource {
             cluster_id: source.cluster_id,
-            lineage: source.lineage,
+            lineage: source.lineage(),
             has_v3: !only_v2,
             has_v2: only_v2 || source.is_quorate() && status.is_v2_empty,
         }),
@@ -145,14 +145,14 @@ pub async fn decide(
 fn may_have_copied(scope: StandbySource, source: &Source) -> bool {
     let lineages = lineage::compare(
         Origin::with_lineage(scope.lineage),
-        Origin::with_lineage(source.lineage),
+        Origin::with_lineage(source.lineage()),
     );
     let is_of_one_lineage = match lineages {
         Relation::Same | Relation::Behind => true,
         Relation::Forked(_) => false,
         // Both are etcd, or the source has switched in place. Only v3 keys can be compared after a switch. After a
         // return to etcd, the source would no longer send v2 keys and epochs.
-        Relation::Unknown(_) => scope.lineage == 0 && (source.lineage == 0 || scope.has_v3),
+        Relation::Unknown(_) => scope.lineage == 0 && (source.lineage() == 0 || scope.has_v3),
     };
     scope.cluster_id == source.cluster_id && is_of_one_lineage
 }

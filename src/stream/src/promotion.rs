@@ -78,6 +78,7 @@ impl<'a> Promotion<'a> {
             .refresh_all(source.client()?)
             .await
             .map_err(Error::Source)?;
+        replicator.prove_connection().await?;
         for _ in 0..CATCH_UPS_MAX {
             let (newest, _) = source.position().await?;
             let begun = Instant::now();

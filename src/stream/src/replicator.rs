@@ -39,7 +39,7 @@ pub struct Progress {
     pub checkpoints: u64,
     /// The number with which this process has written last. The status may show a successor already.
     pub(crate) writer: u64,
-    /// The connection of the stream, from its first checkpoint until it fails.
+    /// Spares the next stream its comparison. A stream sets it with its first checkpoint, and clears it when it fails.
     pub(crate) proven: Option<ProvenConnection>,
 }
 
@@ -109,7 +109,7 @@ impl<'a> Replicator<'a> {
         loop {
             let last = self.owner.wait_for_others().await?;
             self.has_begun.set(false);
-            let error = self.run(Purpose::Follow, None).await;
+            let error = self.run(Purpose::Follow).await;
             // Two followers would take the standby from each other for ever.
             if !error.is_refusal(ApiError::StandbyTakenOver) || last_cutover(&self.unpromoted_status().await?) == last {
                 return Err(error);
@@ -131,55 +131,51 @@ impl<'a> Replicator<'a> {
 
     /// Replicates from a new stream until `work` ends.
     pub(crate) async fn during<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        self.run_during(Purpose::Follow, self.progress().proven, work).await
+        self.run_during(Purpose::Follow, work).await
     }
 
     /// Copies the source's current state, with the time that each lease has left. Other streams leave those times out,
     /// because they report no renewals.
-    pub(crate) async fn copy_last_changes(
-        &self,
-        purpose: Purpose,
-        proven: Option<ProvenConnection>,
-    ) -> Result<ReplicationStatus, Error> {
+    pub(crate) async fn copy_last_changes(&self, purpose: Purpose) -> Result<ReplicationStatus, Error> {
         let first_checkpoint = async { Ok(self.wait_for(|progress| progress.checkpoints > 0).await.status) };
-        self.run_during(purpose, proven, first_checkpoint).await
+        self.run_during(purpose, first_checkpoint).await
     }
 
-    async fn run_during<T>(
-        &self,
-        purpose: Purpose,
-        proven: Option<ProvenConnection>,
-        work: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
+    async fn run_during<T>(&self, purpose: Purpose, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         self.progress.send_modify(|progress| progress.checkpoints = 0);
         tokio::select! {
             biased;
-            error = self.run(purpose, proven) => Err(error),
+            error = self.run(purpose) => Err(error),
             done = work => done,
         }
     }
 
     /// Proves the current connection while the stream runs. A proxy may have replaced the stream's own, and the next
-    /// stream would then compare the clusters behind the fence. `None`: it has to.
-    pub(crate) async fn prove_connection(&self) -> Result<Option<ProvenConnection>, Error> {
+    /// stream would then compare the clusters behind the fence.
+    pub(crate) async fn prove_connection(&self) -> Result<(), Error> {
         let Progress { status, proven, .. } = self.progress();
+        // A stream that has failed proves its next connection itself.
         if proven.is_none() {
-            return Ok(None);
+            return Ok(());
         }
         match self.prove(&status, proven, Keys::Now).await {
-            Ok((proven, _)) => Ok(Some(proven)),
-            Err(error) if error.is_transient() || matches!(error, Error::Gap) => Ok(None),
-            Err(error) => Err(error),
+            Ok((newer, _)) if self.source.is_current(newer) => {
+                self.progress
+                    .send_modify(|progress| progress.proven = progress.proven.and(Some(newer)));
+                Ok(())
+            }
+            Err(error) if !error.is_transient() && !matches!(error, Error::Gap) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 
-    async fn run(&self, purpose: Purpose, mut proven: Option<ProvenConnection>) -> Error {
+    async fn run(&self, purpose: Purpose) -> Error {
         let mut has_gap = false;
         let mut backoff = BACKOFF;
         let mut failing_since = Instant::now();
         loop {
             let before = self.progress().checkpoints;
-            let Err(error) = self.run_stream(has_gap, purpose, proven.take()).await;
+            let Err(error) = self.run_stream(has_gap, purpose, self.progress().proven).await;
             // A gRPC proxy keeps the connection, although the member behind it has restarted.
             self.progress.send_modify(|progress| progress.proven = None);
             if self.progress().checkpoints > before {
@@ -230,6 +226,10 @@ impl<'a> Replicator<'a> {
             || !before
                 .standby
                 .is_some_and(|standby| standby.is_complete && !standby.is_promoted);
+        // Otherwise a standby of etcd would never get the epochs of a source that has switched in place.
+        if earlier.is_none() && self.scope.lineage == 0 && !self.scope.has_v2 {
+            self.source.identify_again().await?;
+        }
         let keys = if needs_base { Keys::InBase } else { Keys::Now };
         // Before the standby gets a new writer, because a source that is away must not keep it from being promoted.
         let (mut proven, newest) = self.prove(&before, earlier, keys).await?;
@@ -286,7 +286,7 @@ impl<'a> Replicator<'a> {
         }
         // The standby has no epoch yet, and unlike etcd, Quorate leaves no mark of a restore in its base.
         let has_copied_only_etcd =
-            self.scope.lineage != self.source.lineage && status.revision > 1 && standby.source_index == 0;
+            self.scope.lineage != self.source.lineage() && status.revision > 1 && standby.source_index == 0;
         if has_copied_only_etcd && !epochs::reach_back_to(&self.source.present().await?, status.revision) {
             return Err(Error::Other(anyhow!(
                 "the standby has copied an etcd, and can't be compared with the Quorate that has its place now, because \
@@ -350,6 +350,7 @@ impl<'a> Replicator<'a> {
         newest: i64,
         proven: ProvenConnection,
     ) -> Result<Infallible, Error> {
+        let mut unreported = Some(proven);
         loop {
             let mut changes = queue.next(writer.part_bytes, is_base).await;
             if !self.scope.has_v3 {
@@ -386,7 +387,7 @@ impl<'a> Replicator<'a> {
                 progress.writer = writer.number;
                 if has_checkpoint {
                     progress.checkpoints += 1;
-                    progress.proven = Some(proven);
+                    progress.proven = unreported.take().or(progress.proven);
                 }
             });
             is_base &= !has_checkpoint;

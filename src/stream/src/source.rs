@@ -81,17 +81,18 @@ impl From<Start> for Request {
     }
 }
 
-enum Kind {
-    Quorate,
+#[derive(Clone, Copy)]
+enum Server {
+    Quorate { lineage: u64 },
     Etcd,
-    V2(Box<dyn V2Api>),
 }
 
 pub struct Source {
     pub cluster_id: u64,
-    /// 0 for etcd.
-    pub lineage: u64,
-    kind: Kind,
+    /// It changes with a switch in place.
+    server: Cell<Server>,
+    /// Set if only the v2 API is read.
+    v2_api: Option<Box<dyn V2Api>>,
     /// One for each endpoint, because the requests of a stream must see one member's state.
     clients: Vec<Client>,
     current: Cell<usize>,
@@ -106,11 +107,11 @@ impl Source {
         let mut failure = Status::invalid_argument("no endpoint is given");
         for (current, client) in clients.iter().enumerate() {
             match identify(client).await {
-                Ok((kind, cluster_id, lineage)) => {
+                Ok((server, cluster_id)) => {
                     return Ok(Self {
                         cluster_id,
-                        lineage,
-                        kind,
+                        server: server.into(),
+                        v2_api: None,
                         clients,
                         current: current.into(),
                         users: UserPoller::default(),
@@ -128,8 +129,8 @@ impl Source {
     pub fn of_v2(api: Box<dyn V2Api>, cluster_id: u64, reporter: Arc<dyn Reporter>) -> Self {
         Self {
             cluster_id,
-            lineage: 0,
-            kind: Kind::V2(api),
+            server: Server::Etcd.into(),
+            v2_api: Some(api),
             clients: Vec::new(),
             current: 0.into(),
             users: UserPoller::default(),
@@ -140,14 +141,26 @@ impl Source {
 
     /// Whether the source sends its own change stream, which also has the v2 data.
     pub fn is_quorate(&self) -> bool {
-        matches!(self.kind, Kind::Quorate)
+        matches!(self.server.get(), Server::Quorate { .. })
+    }
+
+    /// 0 for etcd.
+    pub fn lineage(&self) -> u64 {
+        match self.server.get() {
+            Server::Quorate { lineage } => lineage,
+            Server::Etcd => 0,
+        }
+    }
+
+    /// Notices a switch in place, or a return to etcd.
+    pub(crate) async fn identify_again(&self) -> Result<(), Error> {
+        let (server, _) = identify(self.client()?).await.map_err(Error::Source)?;
+        self.server.set(server);
+        Ok(())
     }
 
     pub(crate) fn v2_api(&self) -> Option<&dyn V2Api> {
-        match &self.kind {
-            Kind::V2(api) => Some(&**api),
-            _ => None,
-        }
+        self.v2_api.as_deref()
     }
 
     /// The client of the current endpoint. A source of only the v2 API has none.
@@ -188,14 +201,14 @@ impl Source {
 
     /// The current revision and v2 index. Each is 0 if the stream does not carry those data.
     pub async fn position(&self) -> Result<(i64, u64), Error> {
-        match &self.kind {
-            Kind::Quorate => {
+        match self.v2_api() {
+            None if self.is_quorate() => {
                 let status = self.client()?.send(ReplicationStatusRequest {}).await;
                 let status = status.map_err(Error::Source)?;
                 Ok((status.revision, status.v2_index))
             }
-            Kind::Etcd => Ok((header(self.client()?).await.map_err(Error::Source)?.revision, 0)),
-            Kind::V2(api) => Ok((0, api.index().await.map_err(Error::Source)?)),
+            None => Ok((header(self.client()?).await.map_err(Error::Source)?.revision, 0)),
+            Some(api) => Ok((0, api.index().await.map_err(Error::Source)?)),
         }
     }
 
@@ -229,10 +242,10 @@ impl Source {
 
     async fn read_on(&self, expected: Option<Connection>, request: Request, out: &mpsc::Sender<Changes>) -> Error {
         let read = async {
-            match &self.kind {
-                Kind::Quorate => quorate::read(self, expected, request, out).await,
-                Kind::Etcd => etcd::read(self, expected, request, out).await,
-                Kind::V2(api) => v2::read(&**api, out).await,
+            match self.v2_api() {
+                None if self.is_quorate() => quorate::read(self, expected, request, out).await,
+                None => etcd::read(self, expected, request, out).await,
+                Some(api) => v2::read(api, out).await,
             }
         };
         tokio::select! {
@@ -242,13 +255,16 @@ impl Source {
     }
 }
 
-async fn identify(client: &Client) -> Result<(Kind, u64, u64), Status> {
+async fn identify(client: &Client) -> Result<(Server, u64), Status> {
     match client.send(ReplicationStatusRequest {}).await {
-        Ok(status) => Ok((Kind::Quorate, status.cluster_id, status.lineage)),
+        Ok(status) => {
+            let lineage = status.lineage;
+            Ok((Server::Quorate { lineage }, status.cluster_id))
+        }
         Err(status) if status.code() == Code::Unimplemented => {
             // It needs the same permission as a snapshot.
             client.send(AuthUserListRequest {}).await?;
-            Ok((Kind::Etcd, header(client).await?.cluster_id, 0))
+            Ok((Server::Etcd, header(client).await?.cluster_id))
         }
         Err(status) => Err(status),
     }

@@ -251,6 +251,40 @@ fn a_standby_of_etcd_refuses_an_older_snapshot_that_quorate_has_restored() {
     }
 }
 
+#[test]
+fn a_standby_that_has_run_through_the_switch_notices_a_later_restore() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let mut source = Node::start(config(&dir, Binary::oracle()).flag("--initial-cluster-token=etcd-cluster"));
+    let standby = start(&dir);
+    let old = Db::of(&source);
+    let new = Db::of(&standby);
+    old.put("kept", "1", 0);
+    let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("following");
+    in_place::switch(&mut source);
+    source.wait_ready();
+    ok(&dir, &format!("snapshot save file --endpoints={}", url(&source)));
+    old.put("lost", "1", 0);
+    // A lease arrives with a checkpoint, and so does the epoch.
+    old.grant(600);
+    let copied = old.state();
+    wait::until("the standby to catch up", TIMEOUT, || {
+        (new.state() == copied).then_some(())
+    });
+    source.kill();
+    source.wipe();
+    let flags = member_flags(&source.config);
+    ok(
+        &dir,
+        &format!("snapshot restore file --bump-revision=1000 --mark-compacted {flags}"),
+    );
+    source.restart();
+    assert_has(&run.ends(false), &["the source has another history"]);
+    assert_eq!(new.state(), copied);
+}
+
 pub fn copy_data(node: &mut Node, copy: &Path) {
     node.terminate();
     let status = Command::new("cp")

@@ -37,7 +37,7 @@ impl Cluster for Source {
     type Proven = ProvenConnection;
 
     fn identity(&self) -> (u64, u64) {
-        (self.cluster_id, self.lineage)
+        (self.cluster_id, self.lineage())
     }
 
     async fn prove<E: From<Error>>(

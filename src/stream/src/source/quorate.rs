@@ -28,7 +28,7 @@ pub async fn read(
             Start::Base | Start::Now => 0,
         },
         with_base: request.start == Start::Base,
-        lineage: source.lineage,
+        lineage: source.lineage(),
         cluster_id: source.cluster_id,
     };
     let unavailable = |text| Error::Source(Status::unavailable(text));
