@@ -130,7 +130,8 @@ impl Handshake {
             "this data directory may be a copy, because member {own} is listed at {listed}, and no peer has reached this \
              process there. It does not act for that member. To make the copy a cluster of its own, start only one copied \
              member with --force-new-cluster. If the member has moved, stop its old process, and run `quoratectl member \
-             update {own} --peer-urls=NEW_URL` against another member"
+             update {own} --peer-urls=NEW_URL` against another member. If the others have no quorum, first start \
+             this one with the listed URL in --initial-advertise-peer-urls"
         )
     }
 

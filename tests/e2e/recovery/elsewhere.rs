@@ -132,3 +132,47 @@ fn members_with_outdated_flags_confirm_each_other() {
     site.start(&ALL);
     site.check(&ALL);
 }
+
+#[test]
+fn a_copy_without_an_advertised_peer_url_waits_while_its_original_is_down() {
+    requires!(Etcd34);
+    let mut site = Site::new(3, "new");
+    let config = copy_of(&mut site, 0).flag("--initial-advertise-peer-urls=http://localhost:2380");
+    site.stop(&[0]);
+    let mut copy = Node::launch(config);
+    wait_for_advice(&mut copy);
+    site.start(&[0]);
+    separate(&mut site, &mut copy);
+    assert!(copy.log().contains("listed at other peer URLs"), "{}", copy.tail());
+}
+
+#[test]
+fn a_forgotten_flag_does_not_split_off_a_member_that_moves() {
+    requires!(Etcd34);
+    let mut site = Site::new(3, "new");
+    site.stop(&ALL);
+    site.set_force(0, true);
+    site.start(&[0]);
+    site.replace(1, 0);
+    site.replace(2, 0);
+    site.stop(&[0]);
+    site.nodes[0].config.client_port = ports::free();
+    site.nodes[0].config.peer_port = ports::free();
+    site.launch(&[0]);
+    site.wait_log(0, "--force-new-cluster has no effect");
+}
+
+#[test]
+fn a_moved_member_that_the_quorum_needs_serves_under_its_listed_url() {
+    requires!(Etcd34);
+    let mut site = Site::new(2, "new");
+    site.stop(&[1]);
+    let listed = std::mem::replace(&mut site.nodes[1].config.peer_port, ports::free());
+    site.nodes[1].config.client_port = ports::free();
+    site.launch(&[1]);
+    site.wait_log(1, "with the listed URL in --initial-advertise-peer-urls");
+    site.stop(&[1]);
+    site.nodes[1].config.advertised_peer_port = Some(listed);
+    site.start(&[1]);
+    site.check(&[0, 1]);
+}

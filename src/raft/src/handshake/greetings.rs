@@ -61,7 +61,7 @@ impl Handshake {
         }
         if place::is_second_process(Boot(hello.boot), self.contacts.reached(hello.from)) {
             let sender = MemberId(hello.from);
-            let text = format!("another process responds at the peer URL of member {sender}");
+            let text = format!("another process responds at the peer URL of member {sender}, or has only just ended");
             return Err(refusal(Reason::Copy, text));
         }
         if route == Route::Dialled {

@@ -38,6 +38,9 @@ const WAIT_ELECTIONS_AGAIN: u32 = 12;
 const WAIT_MIN: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Operators often drop `--initial-advertise-peer-urls` after the first start, so its default names no place.
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
 /// Decides whether the flag takes effect. `None`: the member continues with its start.
 pub(super) async fn begin(member: &Member) -> anyhow::Result<Option<StopReason>> {
     let Member {
@@ -111,8 +114,8 @@ fn questions_place(member: &Member, peer: &Contact) -> bool {
 }
 
 fn objection(member: &Member) -> Option<String> {
-    // The peers that respond to a copy are those of its original.
-    if member.handshake.place() == Place::Doubted {
+    // The peers that respond to a copy are those of its original. But a forgotten flag must not split off a member that moves.
+    if member.handshake.place() == Place::Doubted && !DataDir::is_forced(&member.data_dir) {
         return None;
     }
     let own = member.id.0;
@@ -195,15 +198,30 @@ pub(super) async fn finish(member: &Arc<Member>, config: &Config) -> anyhow::Res
             "removed a lost member"
         );
     }
-    // Otherwise the members that join a copy would dial its original.
-    if member.handshake.place() == Place::Doubted {
-        let peer_urls = texts(&config.initial_advertise_peer_urls);
-        apply(member, Command::MemberUpdate(MemberUpdate { id: own, peer_urls })).await?;
-        member.handshake.confirm_place();
-    }
+    take_own_urls(member, config).await?;
+    member.handshake.confirm_place();
     DataDir::set_forced(&member.data_dir, true)?;
     DataDir::set_rolled_back(&member.data_dir, false)?;
     Ok(member.handshake.lineage.end_forcing()?)
+}
+
+/// Lists a copy at its own peer URLs, because the members that join it would otherwise dial its original.
+async fn take_own_urls(member: &Arc<Member>, config: &Config) -> anyhow::Result<()> {
+    let peer_urls = texts(&config.initial_advertise_peer_urls);
+    let listed = member.store.member(member.id).unwrap_or_default().peer_ur_ls;
+    if member.handshake.place() == Place::Doubted && peer_urls != [DEFAULT_PEER_URL] {
+        let id = member.id.0;
+        return apply(member, Command::MemberUpdate(MemberUpdate { id, peer_urls })).await;
+    }
+    // Either of them may be the outdated one.
+    if !listed.iter().any(|url| peer_urls.contains(url)) {
+        warn!(
+            listed = listed.join(","),
+            "this member is listed at other peer URLs than it advertises; unless they lead to it, run `quoratectl member \
+             update` before you add a member"
+        );
+    }
+    Ok(())
 }
 
 async fn apply(member: &Arc<Member>, command: Command) -> anyhow::Result<()> {

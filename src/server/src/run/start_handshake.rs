@@ -15,9 +15,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Once};
 use tracing::{error, info, warn};
 
-/// Operators often drop `--initial-advertise-peer-urls` after the first start, so its default names no place.
-const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-
 pub(super) fn start(
     config: &Config,
     prepared: &Prepared,
@@ -46,7 +43,7 @@ pub(super) fn start(
 
 fn place(config: &Config, prepared: &Prepared, store: &Store) -> Place {
     let peer_urls = texts(&config.initial_advertise_peer_urls);
-    if prepared.start != Start::Restart || peer_urls == [DEFAULT_PEER_URL] {
+    if prepared.start != Start::Restart {
         return Place::Usual;
     }
     let own = prepared.identity.member;
