@@ -176,3 +176,22 @@ fn a_moved_member_that_the_quorum_needs_serves_under_its_listed_url() {
     site.start(&[1]);
     site.check(&[0, 1]);
 }
+
+#[test]
+fn a_copy_of_the_only_voter_does_not_get_the_learner_at_a_later_start() {
+    requires!(Etcd34);
+    let mut site = Site::new(1, "new");
+    let learner = site.nodes.add_learner();
+    site.nodes.start_all();
+    site.nodes.wait_equal_with_learner(learner);
+    let mut copy = Node::start(copy_of(&mut site, 0));
+    site.stop(&[0]);
+    copy.terminate();
+    copy.restart();
+    until("the copy to refuse the link", WAIT_TIMEOUT, || {
+        copy.log().contains(COPY).then_some(())
+    });
+    site.start(&[0]);
+    site.check(&[0]);
+    site.nodes.wait_equal_with_learner(learner);
+}

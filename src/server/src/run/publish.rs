@@ -20,6 +20,8 @@ use tracing::{info, warn};
 /// Pause before the next attempt. Commands time out until there is a leader, and are retried without limit.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const REFUSED_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// A peer that runs has dialled this member several times by then.
+const DIAL_TIME: Duration = Duration::from_secs(1);
 
 /// Waits without limit until the cluster has a leader.
 pub(super) async fn publish(
@@ -52,8 +54,12 @@ pub(super) async fn publish(
             .await
             .context("initialize the cluster")?;
     }
-    let client_urls = texts(&config.advertise_client_urls);
     let known = member.store.member(member.id);
+    let client_urls = match &known {
+        // With its own URLs in its data, the copy would pass for the member at its next start.
+        Some(known) if stays_doubted(member).await => known.client_ur_ls.clone(),
+        _ => texts(&config.advertise_client_urls),
+    };
     let same = known.is_some_and(|known| known.name == config.name && known.client_ur_ls == client_urls);
     let is_published = same && member.store.incarnation(member.id) == Some(member.incarnation);
     // A repetition proves that this member's writes take effect, and makes its peers witnesses of this start.
@@ -74,6 +80,16 @@ pub(super) async fn publish(
     info!("member-id" = %member.id, "cluster-id" = %member.cluster, name = config.name, "published local member to cluster");
     await_vote(member).await;
     Ok(ControlFlow::Continue(()))
+}
+
+/// Whether this may be a copy of the only voter, which has a quorum although no learner has dialled it.
+async fn stays_doubted(member: &Member) -> bool {
+    let is_doubted = || member.handshake.place() == Place::Doubted;
+    if !is_doubted() || member.store.members().len() == 1 || member.handshake.lineage.history().forcing {
+        return false;
+    }
+    tokio::time::sleep(DIAL_TIME).await;
+    is_doubted()
 }
 
 /// A member that was added as a voter refuses most requests until it has its vote, which usually takes a moment. If it
