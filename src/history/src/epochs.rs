@@ -20,6 +20,8 @@ use crate::{EpochId, Missing, Proof, Relation};
 pub struct Copied {
     pub index: u64,
     pub epoch: Option<EpochId>,
+    /// The revision after that entry; 0 if the copy has no v3 keys.
+    pub revision: i64,
 }
 
 /// How a cluster relates to its copy. `present` is the first checkpoint of a stream, which has the cluster's epochs.
@@ -30,8 +32,12 @@ pub fn compare_with_copy(present: &Checkpoint, copied: Copied) -> Relation {
     if copied.index == 0 {
         return Relation::Same;
     }
+    // A new leader's empty entry begins no epoch, and may have replaced the copy's last write.
+    let mut epochs = present.ancestry.iter().flat_map(|ancestry| &ancestry.epochs);
+    let next = epochs.find(|epoch| epoch.first_index > copied.index);
+    let has_all_writes = next.is_none_or(|next| next.revision >= copied.revision);
     match epoch_at(present.ancestry.as_ref(), copied.index).zip(copied.epoch) {
-        Some((ours, theirs)) if ours == theirs => Relation::Same,
+        Some((ours, theirs)) if ours == theirs && has_all_writes => Relation::Same,
         Some(_) => Relation::Forked(Proof::Epochs { index: copied.index }),
         None => Relation::Unknown(Missing::Epoch),
     }
@@ -145,7 +151,14 @@ mod tests {
         };
         let relation = |index, epoch| {
             let epoch = EpochId::if_known(epoch);
-            compare_with_copy(&present, Copied { index, epoch })
+            compare_with_copy(
+                &present,
+                Copied {
+                    index,
+                    epoch,
+                    revision: 1,
+                },
+            )
         };
         assert_eq!([relation(59, 0xb), relation(0, 0)], [Relation::Same; 2]);
         assert_eq!(relation(501, 0xc), Relation::Behind);

@@ -55,9 +55,11 @@ pub async fn check(source: &Client, destination: &Destination, revision: i64) ->
 /// For a Quorate source. Its epochs show a rollback across a compaction too, and one that has lost only v2 keys or users.
 pub async fn check_epoch(source: &Source, standby: &Standby) -> Result<(), Error> {
     let present = source.present().await?;
+    let has_v3 = standby.source.is_some_and(|scope| scope.has_v3);
     let copied = Copied {
         index: standby.source_index,
         epoch: EpochId::if_known(standby.source_epoch),
+        revision: if has_v3 { standby.revision } else { 0 },
     };
     match epochs::compare_with_copy(&present, copied) {
         Relation::Behind | Relation::Forked(_) => Err(Error::OtherHistory(format!(

@@ -287,13 +287,17 @@ fn a_standby_that_has_run_through_the_switch_notices_a_later_restore() {
 
 pub fn copy_data(node: &mut Node, copy: &Path) {
     node.terminate();
+    copy_files(node, copy);
+    node.restart();
+}
+
+fn copy_files(node: &Node, copy: &Path) {
     let status = Command::new("cp")
         .arg("-a")
         .arg(node.config.data_dir())
         .arg(copy)
         .status();
     assert!(status.unwrap().success());
-    node.restart();
 }
 
 fn roll_back(node: &mut Node, copy: &Path) {
@@ -301,6 +305,29 @@ fn roll_back(node: &mut Node, copy: &Path) {
     node.wipe();
     std::fs::rename(copy, node.config.data_dir()).unwrap();
     node.restart();
+}
+
+#[test]
+fn a_standby_keeps_the_only_write_that_its_source_has_lost_before_a_compaction() {
+    let dir = TestDir::new();
+    let mut source = start(&dir);
+    let standby = start(&dir);
+    let old = Db::of(&source);
+    let copy = dir.path().join("copy");
+    source.pause();
+    copy_files(&source, &copy);
+    source.resume();
+    old.put("lost", "1", 0);
+    let copied = old.state();
+    let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
+    Tool::spawn(dir.path(), &line).wait_for("following");
+    roll_back(&mut source, &copy);
+    for _ in 0..5 {
+        old.put("later", "1", 0);
+    }
+    old.compact();
+    assert_has(&fails(&dir, &line), &["the source has another history"]);
+    assert_eq!(Db::of(&standby).state(), copied);
 }
 
 /// The command compares the clusters, writes `Begin` to the standby, and then opens the change stream.

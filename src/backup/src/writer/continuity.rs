@@ -26,6 +26,7 @@ pub fn compare(stored: Moment, first: &Checkpoint) -> Relation {
     let copied = Copied {
         index: stored.applied_index,
         epoch: EpochId::if_known(stored.epoch),
+        revision: stored.revision,
     };
     match epochs::compare_with_copy(first, copied) {
         _ if first.revision < stored.revision => Relation::Behind,
