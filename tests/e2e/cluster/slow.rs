@@ -78,13 +78,15 @@ fn a_leader_says_who_responds_too_late() {
     requires!(Procfs);
     let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&binary()).members(3).with_links().start();
-    let leader = cluster.wait_leader();
+    cluster.wait_leader();
     cluster.links().delay_all(millis(450), Duration::ZERO);
-    let line = wait::until("the leader to log why no write can commit", LIMIT, || {
-        let log = cluster[leader].log();
-        log.lines()
-            .find(|line| line.contains("no write can commit"))
-            .map(str::to_owned)
+    // A new leader compares the members' links, and hands over if it notices the delay before its peers do.
+    let (leader, line) = wait::until("a leader to log why no write can commit", LIMIT, || {
+        (0..3).find_map(|member| {
+            let log = cluster[member].log();
+            let line = log.lines().find(|line| line.contains("no write can commit"))?;
+            Some((member, line.to_owned()))
+        })
     });
     for other in others(&cluster, leader) {
         let id = format!("({:x}): ", cluster.member_id(other));
