@@ -157,7 +157,7 @@ fn a_log_from_before_a_restore_does_not_win() {
     );
     let of_later_term = applied(member(3, 7, 8), 5);
     assert_waits(&of_later_term, [waits(&one), waits(&two)], "m1 has committed entries");
-    let with_fewer_writes = applied(member(3, 3, 11), 40);
+    let with_fewer_writes = applied(member(3, 3, 10), 40);
     assert_waits(&with_fewer_writes, [waits(&one), waits(&two)], "the data of m3 differ");
     assert_eq!(
         founded(&longer, [waits(&one), waits(&applied(member(2, 2, 90), 80))]).founder,
