@@ -10,8 +10,7 @@
 use super::Handshake;
 use crate::node::peer_requests::{Service, refusal};
 use crate::peer::{Reason, Response};
-use quorate_history::Boot;
-use quorate_history::place::{self, Place};
+use quorate_history::{Boot, place};
 use quorate_store::command::FIRST_LEVEL;
 use quorate_store::planted;
 use quorate_types::MemberId;
@@ -55,7 +54,7 @@ impl Handshake {
         if let Err(refused) = service.admit(hello) {
             // Another lineage is the better reason, because the members table says nothing about its members.
             let is_stranger = matches!(refused.reason(), Reason::OtherProtocol | Reason::OtherCluster);
-            if !is_stranger && self.place() != Place::Doubted {
+            if !is_stranger {
                 self.check(hello.from, state)?;
             }
             return Err(refused);
