@@ -210,6 +210,13 @@ impl Cluster {
         }
     }
 
+    /// Waits until all members serve.
+    pub fn wait_all_ready(&mut self) {
+        for member in self.members() {
+            self.nodes[member].wait_ready();
+        }
+    }
+
     /// Starts every member that does not run, and waits until all serve.
     pub fn start_all(&mut self) {
         let members = self.members();

@@ -234,11 +234,28 @@ impl Tool for Etcd37 {
     type Found = EtcdPrograms;
 
     fn find(self) -> Result<EtcdPrograms, String> {
-        let directory = tool_path("QUORATE_ETCD37", "etcd");
+        Etcd(7).find()
+    }
+}
+
+/// The programs of etcd 3.4, 3.5, 3.6 or 3.7, by the minor number.
+pub struct Etcd(pub u32);
+
+impl Tool for Etcd {
+    type Found = EtcdPrograms;
+
+    fn find(self) -> Result<EtcdPrograms, String> {
+        let Self(minor) = self;
+        let directory = match minor {
+            4 => Etcd34::directory(),
+            7 => tool_path("QUORATE_ETCD37", "etcd"),
+            _ => tool_path(&format!("QUORATE_ETCD3{minor}"), &format!("etcd-3.{minor}")),
+        };
         Ok(EtcdPrograms {
-            etcd: find_etcd(&directory, 7)?,
+            etcd: find_etcd(&directory, minor)?,
             etcdctl: directory.join("etcdctl"),
-            etcdutl: directory.join("etcdutl"),
+            // etcd 3.4 has these commands in etcdctl.
+            etcdutl: directory.join(if minor == 4 { "etcdctl" } else { "etcdutl" }),
         })
     }
 }
