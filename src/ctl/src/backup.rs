@@ -85,7 +85,7 @@ struct Keys {
 struct MomentFlags {
     /// The state at this time, such as 2026-01-31T08:15:00Z, or so long ago, such as 10m
     #[arg(long, value_name = "TIME", value_parser = time_flags::time)]
-    time: Option<i64>,
+    time: Option<time_flags::Time>,
     /// The state at this revision
     #[arg(long, conflicts_with = "time", value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
@@ -93,7 +93,8 @@ struct MomentFlags {
 
 impl MomentFlags {
     fn target(&self) -> Target {
-        let target = self.time.map(Target::Time).or(self.revision.map(Target::Revision));
+        let time = self.time.map(|time| Target::Time(time.unix_ms));
+        let target = time.or(self.revision.map(Target::Revision));
         target.unwrap_or(Target::Latest)
     }
 }

@@ -23,11 +23,24 @@ pub fn positive_duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| "give at least 10ms".to_owned())
 }
 
-/// Unix time in milliseconds, of a time with its zone or of a duration before now.
-pub fn time(text: &str) -> Result<i64, String> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Time {
+    pub unix_ms: i64,
+    /// It was given as a duration before now, so the same flag names a later time in the next command.
+    pub is_age: bool,
+}
+
+/// A time with its zone, or a duration before now.
+pub fn time(text: &str) -> Result<Time, String> {
     match (text.parse::<jiff::Timestamp>(), duration(text)) {
-        (Ok(time), _) => Ok(time.as_millisecond()),
-        (_, Ok(ago)) => Ok(ms_ago(ago)),
+        (Ok(time), _) => Ok(Time {
+            unix_ms: time.as_millisecond(),
+            is_age: false,
+        }),
+        (_, Ok(ago)) => Ok(Time {
+            unix_ms: ms_ago(ago),
+            is_age: true,
+        }),
         _ => Err("give a time with its zone, such as 2026-01-31T08:15:00Z, or how long ago, such as 10m".to_owned()),
     }
 }
@@ -42,9 +55,9 @@ mod tests {
 
     #[test]
     fn a_time_needs_its_zone() {
-        assert_eq!(time("1970-01-01T01:00:01.5+01:00"), Ok(1500));
+        assert_eq!(time("1970-01-01T01:00:01.5+01:00").unwrap().unix_ms, 1500);
         assert!(time("2026-01-31T08:15:00").is_err());
-        assert!(time("2d").unwrap() < time("47h").unwrap());
+        assert!(time("2d").unwrap().unix_ms < time("47h").unwrap().unix_ms);
         assert!(duration("-1s").is_err() && positive_duration("0").is_err());
     }
 }

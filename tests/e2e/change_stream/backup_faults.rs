@@ -296,3 +296,24 @@ fn the_parents_of_a_new_backup_are_synced() {
     let top = top.display();
     assert_has(&syncs, &[&format!("<{top}>"), &format!("<{top}/backups>")]);
 }
+
+#[test]
+fn a_list_fails_without_bases_and_a_restore_by_age_names_its_moment() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let mut run = Tool::spawn(dir.path(), &format!("{RUN} --endpoints={}", url(&node)));
+    run.wait_for("stored a base");
+    Db::of(&node).put("key", "1", 0);
+    wait_for_backup(&dir);
+    let members = "--name=a --initial-advertise-peer-urls=http://a:1 --initial-cluster=a=http://a:1,b=http://b:1";
+    let printed = ok(&dir, &format!("backup restore --time=1ms {members}"));
+    assert_has(&printed, &["an age names another moment each time", "with --time=20"]);
+    run.stop();
+    for name in ["bases", "base-data"] {
+        fs::remove_dir_all(dir.path().join("quorate.backup").join(name)).unwrap();
+    }
+    assert_has(
+        &fails(&dir, "backup list"),
+        &["nothing is restorable", "no usable base"],
+    );
+}

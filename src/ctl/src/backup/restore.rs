@@ -73,13 +73,20 @@ impl Arguments {
         replay.warning.iter().for_each(|warning| output.warn(warning));
         let mut moment = replay.moment;
         // An idle cluster keeps its state, so the checkpoint with that state may be later than the requested time.
-        moment.time_ms = moment.time_ms.min(self.moment.time.unwrap_or(i64::MAX));
+        let requested_ms = self.moment.time.map_or(i64::MAX, |time| time.unix_ms);
+        moment.time_ms = moment.time_ms.min(requested_ms);
         output.line(format_args!("the restored state is that of {moment}"));
-        if restored.members.len() > 1 && self.moment.time.is_none() && !replay.is_settled() {
-            output.line(format_args!(
-                "if the backup is still running, restore the other members with --time={} to get the same state",
-                format_time(replay.moment.time_ms)
-            ));
+        let same_state = format!(
+            "restore the other members with --time={} to get the same state",
+            format_time(replay.moment.time_ms)
+        );
+        match self.moment.time {
+            _ if restored.members.len() == 1 => {}
+            Some(time) if time.is_age => {
+                output.warn(format_args!("an age names another moment each time: {same_state}"))
+            }
+            None if !replay.is_settled() => output.line(format_args!("if the backup is still running, {same_state}")),
+            Some(_) | None => {}
         }
         output.moment = Some(moment);
         report("restored", &restored, output);

@@ -35,6 +35,7 @@ fn for_each(
 
 pub fn list(runtime: &Runtime, family: &Family, is_json: bool, output: &mut Output) -> Result<()> {
     let mut lineages = Vec::new();
+    let mut is_any_restorable = false;
     let mut unused = Output::default();
     let listed = for_each(family, if is_json { &mut unused } else { output }, |catalog, output| {
         let problems = runtime.block_on(catalog.known_problems())?;
@@ -53,6 +54,7 @@ pub fn list(runtime: &Runtime, family: &Family, is_json: bool, output: &mut Outp
             }
         ));
         print_ranges(&ranges, output);
+        is_any_restorable |= !ranges.is_empty();
         if problems.is_empty() {
             return Ok(());
         }
@@ -73,7 +75,12 @@ pub fn list(runtime: &Runtime, family: &Family, is_json: bool, output: &mut Outp
         shown["lineages"] = lineages.into();
         output.line(shown);
     }
-    listed
+    listed?;
+    ensure!(
+        is_any_restorable,
+        "the backup has no usable base: `backup run` has not stored its first one yet, or the bases were deleted"
+    );
+    Ok(())
 }
 
 fn to_json(family: &Family, catalog: &Catalog, ranges: &[Range], problems: &[String]) -> Value {

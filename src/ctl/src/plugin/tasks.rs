@@ -83,7 +83,7 @@ pub struct Restore {
     store: Store,
     /// The state at this time, such as 2026-01-31T08:15:00Z, or so long ago, such as 10m
     #[arg(long, value_name = "TIME", value_parser = time_flags::time)]
-    time: Option<i64>,
+    time: Option<time_flags::Time>,
     /// The state at this revision
     #[arg(long, conflicts_with = "time")]
     revision: Option<i64>,
@@ -101,7 +101,7 @@ impl Restore {
             .and_then(|name| kubectl.get(&["quoratebackup", name]).ok())
             .unwrap_or_default();
         match (
-            self.time,
+            self.time.map(|time| time.unix_ms),
             self.revision,
             backup["status"]["lastRestorableTime"].as_str(),
         ) {
@@ -116,7 +116,7 @@ impl Restore {
         let set = kubectl.get(&["statefulset", &self.cluster])?;
         let backup = json!({
             "store": self.store.to_json(kubectl)?,
-            "time": self.time.map(format_time),
+            "time": self.time.map(|time| format_time(time.unix_ms)),
             "revision": self.revision,
         });
         if !self.yes {
