@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::Status;
 
 use crate::client::{Client, Duplex, StreamError};
@@ -43,6 +43,35 @@ impl Client {
         };
         tokio::spawn(renewal.run());
         KeepAlive { responses }
+    }
+
+    /// Renews each lease once, on one stream. A response with the TTL 0 says that its lease has ended.
+    pub async fn renew_all(&self, ids: &[i64]) -> Result<Vec<LeaseKeepAliveResponse>, Status> {
+        let Some((&id, others)) = ids.split_first() else {
+            return Ok(Vec::new());
+        };
+        let opened = self.open(PATH, LeaseKeepAliveRequest { id }).await;
+        let mut stream: Duplex<_, LeaseKeepAliveResponse> = opened.map_err(|error| error.status)?;
+        let send = async {
+            for &id in others {
+                // The receiving side reports why the stream has ended.
+                let _ = stream.requests.send(LeaseKeepAliveRequest { id }).await;
+            }
+            Ok(())
+        };
+        let receive = async {
+            let mut responses = Vec::with_capacity(ids.len());
+            while responses.len() < ids.len() {
+                match timeout(FIRST_RESPONSE_TIMEOUT, stream.responses.message()).await {
+                    Ok(Ok(Some(response))) => responses.push(response),
+                    Ok(Ok(None)) | Err(_) => return Err(no_response().status),
+                    Ok(Err(status)) => return Err(self.classify_stream_error(status, &stream.token).await.status),
+                }
+            }
+            Ok(responses)
+        };
+        let ((), responses) = tokio::try_join!(send, receive)?;
+        Ok(responses)
     }
 }
 

@@ -1,11 +1,11 @@
 //! The inexact import over the v3 API: the current values, in the order of their creation.
 //!
 //! ```text
-//! bump ─► copy all keys as of one revision ─► follow the changes ─► cutover: compare, last changes, leases
+//! bump ─► copy all keys as of one revision ─► follow the changes ─► cutover: compare, leases, fence, last changes
 //!                                             └ with --follow, until Ctrl-C
 //! ```
 //!
-//! Keys get their leases at the end, because no client renews them in the new cluster until then.
+//! Keys get their leases in the cutover, because no client renews them in the new cluster until then.
 
 mod changes;
 mod comparison;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_client::{Call, Client, Config, Credentials, Status};
+use quorate_client::{Call, Client, Config, Credentials, KeepAlive, Status};
 use quorate_kit::background::wait_for;
 use quorate_kit::{Node, http, wait};
 use quorate_types::proto::etcdserverpb::request_op::Request;
@@ -79,6 +79,12 @@ impl Db {
 
     pub fn grant(&self, ttl: i64) -> i64 {
         self.send(LeaseGrantRequest { ttl, id: 0 }).id
+    }
+
+    /// Renews a lease until the result is dropped.
+    pub fn keep_alive(&self, id: i64) -> KeepAlive {
+        let client = self.client.clone();
+        wait_for(async move { client.keep_alive(id) })
     }
 
     pub fn revision(&self) -> i64 {

@@ -1,10 +1,17 @@
 //! Imports that cannot keep the revisions.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use quorate_client::StatusExt;
 use quorate_kit::{Binary, Node, requires, wait};
 use quorate_types::Error;
+use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::proto::etcdserverpb::{LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
-use super::history::{Db, delete};
+use super::history::{Db, delete, put, txn};
+use super::proxy::Proxy;
 use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
 use crate::support::TestDir;
 
@@ -87,4 +94,70 @@ fn a_prefix_keeps_its_order_and_leases_and_watchers_are_told() {
         new.keys(0).iter().all(|kv| kv.lease != holder),
         "the value is the same, but the lease is not"
     );
+}
+
+#[test]
+fn keys_get_their_leases_before_the_fence_and_late_changes_behind_it() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let old_node = Node::start(config(&dir, Binary::oracle()));
+    let new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
+    let [lasting, revoked, locking] = [600, 600, 30].map(|ttl| old.grant(ttl));
+    let events = (0..100).map(|key| Request::RequestPut(put(&format!("/app/events/{key}"), "1", lasting)));
+    old.send(txn(events));
+    old.put("/app/of-revoked", "1", revoked);
+    old.put("/app/of-locking", "1", locking);
+    // The shortest lease must outlast the wait below, in both clusters.
+    let short = old.grant(3);
+    old.put("/app/short", "1", short);
+
+    let [is_reached, may_go_on] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
+    let flags = (is_reached.clone(), may_go_on.clone());
+    let proxy = Proxy::bind();
+    let line = format!(
+        "import --from={} --endpoints={} --prefix=/app/ --stop-writes",
+        proxy.address(),
+        url(&new_node)
+    );
+    proxy.serve(old_node.address(), move |request| {
+        // The message has the action, an id of ten bytes at most, and the kind CORRUPT.
+        let raises = |at: usize| request[at..].starts_with(b"\x08\x01\x10") && request.ends_with(b"\x18\x02");
+        if (request.len().saturating_sub(15)..request.len()).any(raises) {
+            flags.0.store(true, Ordering::Relaxed);
+            wait::until("the late changes", TIMEOUT, || {
+                flags.1.load(Ordering::Relaxed).then_some(())
+            });
+        }
+    });
+    let renewal = old.keep_alive(short);
+    let import = Tool::spawn(dir.path(), &line);
+    wait::until("the fence", TIMEOUT, || {
+        is_reached.load(Ordering::Relaxed).then_some(())
+    });
+    let before_fence = new.revision();
+    assert!(
+        new.keys(0)
+            .iter()
+            .all(|kv| kv.lease != 0 || kv.key.starts_with(b"quoratectl/"))
+    );
+    old.send(LeaseRevokeRequest { id: revoked });
+    old.put(&format!("/app/lock/{locking:x}"), "", locking);
+    old.put("/app/events/0", "2", lasting);
+    std::thread::sleep(Duration::from_secs(4));
+    may_go_on.store(true, Ordering::Relaxed);
+    import.ends(true);
+
+    let pairs = |db: &Db| Vec::from_iter(db.keys(0).into_iter().map(|kv| (kv.key, kv.value, kv.lease)));
+    assert_eq!(pairs(&new), pairs(&old));
+    drop(renewal);
+    let late = new.keys(0).into_iter().filter(|kv| kv.mod_revision > before_fence);
+    assert_eq!(
+        late.count(),
+        3,
+        "the changed key, the lock, and the other key of its lease"
+    );
+    let granted = |id| new.send(LeaseTimeToLiveRequest { id, keys: false }).granted_ttl;
+    assert_eq!([lasting, revoked, locking].map(granted), [600, 0, 60]);
 }

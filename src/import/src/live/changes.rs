@@ -1,6 +1,5 @@
 //! Writes the changes of the old cluster to the new one, up to the end of the cutover.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -12,7 +11,8 @@ use quorate_types::proto::etcdserverpb::*;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::comparison::compare_each;
-use super::{delete_key, leases};
+use super::delete_key;
+use super::leases::Leases;
 use crate::key_copier::claim::{is_marker, marker_key};
 use crate::key_copier::{Copier, range_of};
 use crate::{Difference, logins, text};
@@ -38,8 +38,8 @@ pub struct ChangeStream<'a> {
     /// All changes up to this revision are copied.
     at: i64,
     changes: u64,
-    /// The lease of each key that has one, by the key's new name. Valid from the first comparison on, as is `found`.
-    leased: BTreeMap<Vec<u8>, i64>,
+    /// It knows all keys from the first comparison on, as does `found`.
+    leases: Leases<'a>,
     pub found: Difference,
     pub expiry: Expiry,
 }
@@ -64,7 +64,7 @@ impl<'a> ChangeStream<'a> {
             compared_on: None,
             at: revision,
             changes: 0,
-            leased: BTreeMap::new(),
+            leases: Leases::new(copy, with_fence),
             found: Difference::default(),
             expiry: Expiry::default(),
         })
@@ -109,10 +109,8 @@ impl<'a> ChangeStream<'a> {
                 1 => self.found.equal += 1,
                 _ => {}
             }
-            match kv.lease {
-                0 => self.leased.remove(&self.copy.renamed(&kv.key)),
-                lease => self.leased.insert(self.copy.renamed(&kv.key), lease),
-            };
+            // The copy of a change has no lease.
+            self.leases.record(self.copy.renamed(&kv.key), kv.lease, 0);
         }
         self.copy
             .apply(response.events)
@@ -148,15 +146,17 @@ impl<'a> ChangeStream<'a> {
 
     async fn compare(&mut self) -> Result<()> {
         self.compared_on = Some(self.copy.from.connections_opened());
-        self.leased.clear();
-        let compared = compare_each(self.copy, self.at, |kv, _| {
-            if kv.lease != 0 {
-                self.leased.insert(self.copy.renamed(&kv.key), kv.lease);
-            }
+        self.leases.forget_keys();
+        let compared = compare_each(self.copy, self.at, |old, new| {
+            self.leases.record(new.key.to_vec(), old.lease, new.lease);
             true
         });
         self.found = compared.await.context("compare the clusters")?;
         Ok(())
+    }
+
+    async fn copy_leases(&mut self) -> Result<()> {
+        self.leases.copy().await.map_err(text).context("copy the leases")
     }
 }
 
@@ -174,10 +174,12 @@ impl Transfer for ChangeStream<'_> {
         self.catch_up().await?;
         self.compare().await?;
         self.found.check()?;
+        self.copy_leases().await?;
         let mut last = Duration::MAX;
         for _ in 0..CATCH_UPS_MAX {
             let begun = Instant::now();
             self.catch_up().await?;
+            self.copy_leases().await?;
             if begun.elapsed() < CAUGHT_UP {
                 break;
             }
@@ -208,7 +210,7 @@ impl Transfer for ChangeStream<'_> {
 
     async fn complete(&mut self) -> Result<(), Error> {
         self.found.check()?;
-        let copied = leases::copy(self.copy, &self.leased, self.with_fence).await;
+        let copied = self.leases.finish().await;
         let (count, expiry) = copied.map_err(text).context("copy the leases")?;
         self.expiry = expiry;
         self.reporter.note(&format!(
