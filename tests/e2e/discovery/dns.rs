@@ -123,3 +123,38 @@ fn secure_discovery_trusts_only_certificates_of_the_domain() {
         }
     }
 }
+
+#[test]
+fn a_wildcard_certificate_may_match_any_pointer_record() {
+    requires!(Mounts, Etcd34);
+    let dir = TestDir::new();
+    let made = rcgen::generate_simple_self_signed(["*.kv.test".to_owned()]).unwrap();
+    fs::write(dir.path().join("cert"), made.cert.pem()).unwrap();
+    fs::write(dir.path().join("key"), made.signing_key.serialize_pem()).unwrap();
+    // dnsmasq may return them in either order.
+    let names = ["a.other.test", "node.kv.test", "z.other.test"];
+    let mut records = Vec::from_iter(names.map(|name| format!("--ptr-record=1.0.0.127.in-addr.arpa,{name}")));
+    records.push("--address=/kv.test/127.0.0.1".to_owned());
+    let dns = Dns::start(dir.path(), &records);
+    let configs = members(dir.path(), 2, |config| config);
+    let url = |config: &Config| format!("https://{}.kv.test:{}", config.name, config.peer_port);
+    let founders = Vec::from_iter(configs.iter().map(|config| format!("{}={}", config.name, url(config))));
+    let start = |config: &Config| {
+        let mut config = dns.serves(config.clone());
+        // Its entry for 127.0.0.1 would count instead of DNS.
+        let script = format!("mount --bind /dev/null /etc/hosts && {}", config.wrapper[4].display());
+        config.wrapper[4] = script.into();
+        config.extra.extend([
+            format!("--initial-cluster={}", founders.join(",")),
+            format!("--initial-advertise-peer-urls={}", url(&config)),
+            format!("--listen-peer-urls=https://127.0.0.1:{}", config.peer_port),
+        ]);
+        let files = [
+            "--peer-cert-file=cert",
+            "--peer-key-file=key",
+            "--peer-trusted-ca-file=cert",
+        ];
+        Node::launch(files.into_iter().fold(config, Config::flag))
+    };
+    serve_together(&mut Vec::from_iter(configs.iter().map(start)));
+}

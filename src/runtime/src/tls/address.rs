@@ -4,10 +4,8 @@
 //!
 //! 1. a certificate without addresses and host names is accepted from everywhere;
 //! 2. it names the address;
-//! 3. one of its host names, wildcards included, is what a reverse lookup of the address gives;
+//! 3. one of its host names, wildcards included, is among those that a reverse lookup of the address gives;
 //! 4. one of its host names, wildcards not included, resolves to the address.
-//!
-//! The system's resolver returns one name for an address. If DNS has several, rule 3 only sees the first.
 
 use std::fmt::Write as _;
 use std::future::Future;
@@ -34,7 +32,7 @@ pub enum AddressError {
     Names {
         names: Vec<String>,
         from: IpAddr,
-        /// The error of the last failed lookup.
+        /// The error of the last failed lookup, or else the names that the address has.
         why: Option<String>,
     },
 }
@@ -58,7 +56,9 @@ fn quoted(names: &[String]) -> String {
 
 /// The DNS lookups that the check needs; tests replace them.
 pub(super) trait Resolver {
-    /// The names that a reverse lookup returns.
+    /// The name that the C library returns. It may come from a source that only the C library knows.
+    fn first_name_of(&self, address: IpAddr) -> impl Future<Output = io::Result<String>> + Send;
+    /// All names in `/etc/hosts`, or else in DNS.
     fn names_of(&self, address: IpAddr) -> impl Future<Output = io::Result<Vec<String>>> + Send;
     fn addresses_of(&self, name: &str) -> impl Future<Output = io::Result<Vec<IpAddr>>> + Send;
 }
@@ -67,10 +67,13 @@ pub(super) trait Resolver {
 pub(super) struct SystemResolver;
 
 impl Resolver for SystemResolver {
-    async fn names_of(&self, address: IpAddr) -> io::Result<Vec<String>> {
+    async fn first_name_of(&self, address: IpAddr) -> io::Result<String> {
         let lookup = move || dns_lookup::lookup_addr(&address).map_err(io::Error::from);
-        let name = tokio::task::spawn_blocking(lookup).await.map_err(io::Error::other)??;
-        Ok(vec![name])
+        tokio::task::spawn_blocking(lookup).await.map_err(io::Error::other)?
+    }
+
+    async fn names_of(&self, address: IpAddr) -> io::Result<Vec<String>> {
+        quorate_os::dns::names_of(address).await
     }
 
     async fn addresses_of(&self, name: &str) -> io::Result<Vec<IpAddr>> {
@@ -103,17 +106,29 @@ pub(super) async fn check(
         };
     }
     let mut why = None;
-    match resolver.names_of(from).await {
-        Ok(found) if found.iter().any(|name| names.iter().any(|own| is_name(own, name))) => return Ok(()),
-        Ok(_) => {}
-        Err(error) => why = Some(plain_io_error(&error)),
-    }
+    let is_named = |found: &String| names.iter().any(|own| is_name(own, found));
+    let first_name = match resolver.first_name_of(from).await {
+        Ok(found) if is_named(&found) => return Ok(()),
+        Ok(found) => Some(found),
+        Err(error) => {
+            why = Some(plain_io_error(&error));
+            None
+        }
+    };
     for name in names.iter().filter(|name| !name.starts_with("*.")) {
         match resolver.addresses_of(name).await {
             Ok(found) if found.iter().any(|address| address.to_canonical() == from) => return Ok(()),
             Ok(_) => {}
             Err(error) => why = Some(format!("lookup {name}: {}", plain_io_error(&error))),
         }
+    }
+    // Last, and only for an address that has a name, so that a silent name server delays no peer twice.
+    if let Some(first_name) = first_name {
+        let all = resolver.names_of(from).await.unwrap_or_else(|_| vec![first_name]);
+        if all.iter().any(is_named) {
+            return Ok(());
+        }
+        why.get_or_insert_with(|| format!("its names are [{}]", quoted(&all)));
     }
     Err(AddressError::Names { names, from, why })
 }
@@ -132,13 +147,17 @@ mod tests {
     use super::*;
     use rcgen::{CertificateParams, KeyPair};
 
-    /// `a.example` resolves to 10.0.0.1, and 10.0.0.1 to `X.pods.example.`; all other lookups fail.
+    /// `a.example` resolves to 10.0.0.1, and 10.0.0.1 to `X.pods.example.` and `x.nodes.test.`; all other lookups fail.
     struct Toy;
 
     impl Resolver for Toy {
+        async fn first_name_of(&self, address: IpAddr) -> io::Result<String> {
+            Ok(self.names_of(address).await?.remove(0))
+        }
+
         async fn names_of(&self, address: IpAddr) -> io::Result<Vec<String>> {
             match address.to_string().as_str() {
-                "10.0.0.1" => Ok(vec!["X.pods.example.".to_owned()]),
+                "10.0.0.1" => Ok(vec!["X.pods.example.".to_owned(), "x.nodes.test.".to_owned()]),
                 _ => Err(io::Error::other("no such host")),
             }
         }
@@ -173,6 +192,7 @@ mod tests {
             (&["x.pods.example"], "10.0.0.1"),
             (&["*.pods.example"], "10.0.0.1"),
             (&["*.EXAMPLE"], "10.0.0.1"),
+            (&["*.nodes.test"], "10.0.0.1"),
         ] {
             assert_eq!(verify(names, from).await, Ok(()), "{names:?} from {from}");
         }
@@ -195,7 +215,7 @@ mod tests {
             (
                 &["*.b.example"],
                 "10.0.0.1",
-                r#"tls: "10.0.0.1" does not match any of DNSNames ["*.b.example"]"#,
+                r#"tls: "10.0.0.1" does not match any of DNSNames ["*.b.example"] (its names are ["X.pods.example." "x.nodes.test."])"#,
             ),
             (
                 &["10.0.0.2", "c.example"],
@@ -212,6 +232,6 @@ mod tests {
         let own: IpAddr = "127.0.0.1".parse().unwrap();
         assert!(SystemResolver.addresses_of("localhost").await.unwrap().contains(&own));
         // The name of 127.0.0.1 differs between systems, but every system has one.
-        assert!(!SystemResolver.names_of(own).await.unwrap().is_empty());
+        assert!(!SystemResolver.first_name_of(own).await.unwrap().is_empty());
     }
 }
