@@ -82,6 +82,14 @@ impl Exit {
         self.records.last()?.get("error")?.as_str()
     }
 
+    /// Why the process would exit, in one line.
+    pub fn reason(&self) -> String {
+        match self.records.last() {
+            Some(record) => record.to_text(),
+            None => self.stderr.lines().next().unwrap_or_default().to_owned(),
+        }
+    }
+
     pub(super) fn after(mut self, mut earlier: Vec<Record>) -> Self {
         earlier.append(&mut self.records);
         self.records = earlier;

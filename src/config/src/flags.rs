@@ -77,6 +77,11 @@ impl Section {
 }
 
 impl Flag {
+    /// Whether no version of etcd has it.
+    pub fn is_own(&self) -> bool {
+        self.help.ends_with("Quorate only.")
+    }
+
     pub fn env_name(&self) -> String {
         format!("ETCD_{}", self.name.to_uppercase().replace('-', "_"))
     }
@@ -151,15 +156,15 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Limits, Full, "user-rate-limits", Kind::List, "", Same, "Comma-separated limits for the requests per second that a user may send to this member, as in alice=100,*=1000,root=0. *: each other user, and each address of callers without a name. 0: no limit. Quorate only."),
     flag(Limits, Full, "max-txn-ops", Kind::Uint, "128", Same, "Maximum number of operations in a transaction."),
     flag(Limits, Full, "max-request-bytes", Kind::UintSize, "1572864", Same, "Maximum size of a client request, in bytes."),
-    flag(Limits, Full, "max-concurrent-streams", Kind::Uint32, "4294967295", Same, "Maximum number of concurrent requests on one client connection."),
+    flag(Limits, Full, "max-concurrent-streams", Kind::Uint32, "4294967295", Same, "Maximum number of concurrent requests on one client connection. 0: no limit."),
     flag(Limits, Full, "grpc-keepalive-min-time", Kind::Duration, "5s", Same, "Minimum time between two pings of a client."),
     flag(Limits, Full, "grpc-keepalive-interval", Kind::Duration, "2h", Same, "Time between two pings from the server to a client. 0: no pings."),
     flag(Limits, Full, "grpc-keepalive-timeout", Kind::Duration, "20s", Same, "Time to wait for the response to a ping before the connection is closed. 0: no limit."),
-    flag(Limits, Full, "memory-limit", Kind::Size, "0", Same, "Memory limit of the process, from which it computes the sizes of its caches and buffers. In bytes, or with a unit, as in 512Mi. 0: the limit of its control group, or else the machine's memory. etcd has no such flag."),
+    flag(Limits, Full, "memory-limit", Kind::Size, "0", Same, "Memory limit of the process, from which it computes the sizes of its caches and buffers. In bytes, or with a unit, as in 512Mi. 0: the limit of its control group, or else the machine's memory. Quorate only."),
     flag(Limits, Full, "socket-reuse-port", Kind::Bool, "false", at!("socket-options"."reuse-port"), "Set SO_REUSEPORT on listeners."),
     flag(Limits, Full, "socket-reuse-address", Kind::Bool, "false", at!("socket-options"."reuse-address"), "Set SO_REUSEADDR on listeners. It is always set, as in Go."),
     flag(Limits, Full, "enable-v2", Kind::Bool, "true", Same, "Serve etcd's v2 API under /v2 on the client URLs. etcd 3.5 and older have this flag with the default false."),
-    flag(Limits, Full, "serve-discovery", Kind::Bool, "false", Same, "Serve a discovery service on the client URLs, as discovery.etcd.io was. The command 'quorate discovery' with the same flags serves only that."),
+    flag(Limits, Full, "serve-discovery", Kind::Bool, "false", Same, "Serve a discovery service on the client URLs, as discovery.etcd.io was. The command 'quorate discovery' with the same flags serves only that. Quorate only."),
     flag(Limits, Full, "enable-grpc-gateway", Kind::Bool, "true", Same, "Serve the gRPC methods as JSON over HTTP, under /v3 on the client URLs."),
     flag(Limits, Full, "enable-grpc-reflection", Kind::Bool, "false", Same, "Let gRPC clients ask which services and messages there are. Quorate only."),
     flag(Limits, Full, "console", Kind::Text, "", Same, "The web console at /console/: on, read-only or off. Empty: on if the gateway is enabled. Quorate only."),

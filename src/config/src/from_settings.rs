@@ -112,7 +112,10 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         socket_reuse_address: settings.bool("socket-reuse-address"),
         socket_reuse_port: settings.bool("socket-reuse-port"),
         // The flag's type has 32 bits, so the conversion can't fail.
-        max_concurrent_streams: u32::try_from(settings.uint("max-concurrent-streams")).unwrap_or(u32::MAX),
+        max_concurrent_streams: match settings.uint("max-concurrent-streams") {
+            0 => u32::MAX,
+            streams => u32::try_from(streams).unwrap_or(u32::MAX),
+        },
         grpc_keepalive_min_time: duration(settings, "grpc-keepalive-min-time").unwrap_or_default(),
         grpc_keepalive_interval: duration(settings, "grpc-keepalive-interval"),
         grpc_keepalive_timeout: duration(settings, "grpc-keepalive-timeout"),

@@ -25,6 +25,7 @@ mod feature_gates;
 mod file;
 mod flags;
 mod from_settings;
+pub mod portability;
 mod settings;
 mod start_record;
 mod timeouts;

@@ -25,6 +25,10 @@ Usage:
   quorate --config-file FILE
     Run a member with the settings of a YAML or JSON file, and no others.
 
+  quorate rehearse PID [flags]
+    Check the switch from the etcd with this process id, or the way back from this
+    member of Quorate, while it serves. Without a PID, it takes only the given settings.
+
   quorate --version
   quorate --help
 "

@@ -84,14 +84,15 @@ pub fn free(file: File) {
     if stat.nlink() > 0 || stat.len() <= FREE_STEP_BYTES {
         return;
     }
-    let free = move || truncate_gradually(&file, stat.len());
+    let free = move || truncate_gradually(&file);
     // If the thread can't be started, the kernel frees the file at once.
     let _ = std::thread::Builder::new().name("free".into()).spawn(free);
 }
 
 /// Cuts pieces off the end. After each one it sleeps four times as long as the cut took, because a cut that discards
 /// blocks on the device also delays the syncs of others.
-fn truncate_gradually(file: &File, mut len: u64) {
+pub fn truncate_gradually(file: &File) {
+    let mut len = file.metadata().map_or(0, |stat| stat.len());
     while len > FREE_STEP_BYTES {
         len -= FREE_STEP_BYTES;
         let start = Instant::now();

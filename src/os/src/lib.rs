@@ -6,12 +6,13 @@
 //! * [`thread`]: scheduling priorities, and the time that threads wait for a CPU.
 //! * [`machine`]: memory limits, and the description of the machine.
 //! * [`process`]: statistics and limits of this process.
+//! * [`other_process`]: the settings and surroundings of a running program.
 //! * [`usage`]: CPU time and memory of any process.
 //! * [`exec`]: replaces this process without losing a signal.
 //! * [`signals`]: the signals that this process ignores.
 //! * [`systemd`]: the sockets for notifications and for the journal.
 //! * [`nss`]: host name lookups of statically linked programs.
-//! * `dns`: the system's name servers.
+//! * `dns`: the system's name servers, and the names of an address.
 //!
 //! [`atomic_file`] replaces files, in the same way on every system.
 //!
@@ -31,6 +32,7 @@ pub mod exec;
 pub mod fs;
 pub mod machine;
 pub mod nss;
+pub mod other_process;
 pub mod process;
 pub mod signals;
 pub mod systemd;

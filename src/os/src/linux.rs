@@ -18,10 +18,12 @@ use crate::portable;
 use crate::thread::Priority;
 
 mod cgroup;
+mod other_process;
 mod scheduler;
 mod stats;
 mod usage;
 
+pub use other_process::{imitate_process, inspect_process, tcp_connections};
 pub use scheduler::{all_cpu_times, is_background, thread_cpu_times};
 pub use stats::process_stats;
 pub use usage::{cpu_time, memory, reset_peak};
@@ -139,7 +141,7 @@ pub fn memory_bytes() -> Option<u64> {
 }
 
 pub fn cgroup_memory_bytes() -> Option<u64> {
-    cgroup::limit(Path::new("/"))
+    cgroup::limit(Path::new("/"), "self")
 }
 
 pub fn anonymous_bytes() -> Option<u64> {

@@ -127,6 +127,18 @@ pub fn cgroup_memory_bytes() -> Option<u64> {
     None
 }
 
+pub fn inspect_process(_: u32) -> io::Result<crate::other_process::Process> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub fn imitate_process(_: u32) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub fn tcp_connections(_: u32) -> io::Result<Vec<crate::other_process::TcpConnection>> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub fn anonymous_bytes() -> Option<u64> {
     None
 }

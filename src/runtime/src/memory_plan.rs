@@ -51,16 +51,15 @@ impl fmt::Display for Source {
 impl Limit {
     /// Returns `setting` if there is one, else the lower of the control groups' limit and the machine's memory.
     pub fn find(setting: Option<u64>) -> Self {
-        if let Some(bytes) = setting {
-            return Self {
-                bytes,
-                source: Source::Setting,
-            };
-        }
-        Self::lower_of(machine::cgroup_memory_bytes(), machine::memory_bytes())
+        Self::lower_of(machine::cgroup_memory_bytes(), machine::memory_bytes()).unless_set(setting)
     }
 
-    fn lower_of(cgroup: Option<u64>, machine: Option<u64>) -> Self {
+    pub fn unless_set(self, setting: Option<u64>) -> Self {
+        let source = Source::Setting;
+        setting.map_or(self, |bytes| Self { bytes, source })
+    }
+
+    pub fn lower_of(cgroup: Option<u64>, machine: Option<u64>) -> Self {
         match (cgroup, machine) {
             // In version 1, "no limit" is a number larger than any machine's memory.
             (Some(bytes), machine) if machine.is_none_or(|machine| bytes < machine) => Self {

@@ -63,6 +63,7 @@ pub use files::FileError;
 pub use handshake_error::explain;
 pub use identity::CertificateIdentity;
 pub use reload::ReloadStatus;
+pub use rustls::pki_types::CertificateDer;
 pub use server::{FileDigests, Generation, ServerTls, ServerTlsOptions};
 pub use suites::{TlsVersion, UnknownSuite, UnknownVersion};
 pub use verify::is_in_domain;

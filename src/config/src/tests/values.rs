@@ -225,6 +225,7 @@ fn every_supported_flag_takes_effect() {
             c.socket_reuse_port && !c.socket_reuse_address
         }),
         ("--max-concurrent-streams=4", |c| c.max_concurrent_streams == 4),
+        ("--max-concurrent-streams=0", |c| c.max_concurrent_streams == u32::MAX),
         ("--grpc-keepalive-min-time=1s", |c| {
             c.grpc_keepalive_min_time == Duration::from_secs(1)
         }),

@@ -14,9 +14,10 @@ use std::path::{Path, PathBuf};
 const VERSION_2: [&str; 2] = ["memory.max", "memory.high"];
 const VERSION_1: [&str; 1] = ["memory.limit_in_bytes"];
 
-/// The lowest limit, read from the file system at `root`. `None` if no group has one.
-pub(super) fn limit(root: &Path) -> Option<u64> {
-    let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
+/// The lowest limit of a process, read from the file system at `root`. `None` if no group has one. `process` is a
+/// number, or `self`.
+pub(super) fn limit(root: &Path, process: &str) -> Option<u64> {
+    let groups = fs::read_to_string(root.join(format!("proc/{process}/cgroup"))).ok()?;
     let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).ok()?;
     let mounts: Vec<Mount> = mounts.lines().filter_map(Mount::parse).collect();
     let limits = groups.lines().filter_map(|line| {
@@ -107,7 +108,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        limit(root.path())
+        limit(root.path(), "self")
     }
 
     #[test]

@@ -45,6 +45,18 @@ impl Record {
         self
     }
 
+    /// The message and the fields in one line, for a person.
+    pub fn to_text(&self) -> String {
+        let field = |(name, value): &(Cow<'static, str>, Value)| match value.as_str() {
+            Some(text) => format!("{name}: {text}"),
+            None => format!("{name}: {value}"),
+        };
+        match Vec::from_iter(self.fields.iter().map(field)).join(", ") {
+            fields if fields.is_empty() => self.msg.to_string(),
+            fields => format!("{} ({fields})", self.msg),
+        }
+    }
+
     pub fn get(&self, key: &str) -> Option<&Value> {
         self.fields.iter().find(|(name, _)| name == key).map(|(_, value)| value)
     }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -187,6 +187,26 @@ impl ServerTls {
         let (leaf, _) = Certificate::parse(certificate).ok()?;
         let name = spiffe::client_name(&leaf, self.options.trust_domain.as_deref()).ok()?;
         name.map(str::to_owned)
+    }
+
+    /// Fails unless the listener's own certificate is valid now.
+    pub fn check_validity(&self) -> Result<(), Error> {
+        let checked = self.current().validity.check(UnixTime::now().as_secs().cast_signed());
+        checked.map_err(|refusal| Error::OutsideValidity {
+            cert: self.options.cert_file.clone(),
+            why: refusal.to_string(),
+        })
+    }
+
+    /// Verifies the certificates in a file as if a client had presented them, and returns the first.
+    pub fn verify_client_file(&self, path: &Path) -> io::Result<CertificateDer<'static>> {
+        let mut chain = files::certificates(path).map_err(io::Error::other)?;
+        let leaf = chain.remove(0);
+        if let Some(clients) = &self.current().clients {
+            let verified = clients.verify_client_cert(&leaf, &chain, UnixTime::now());
+            verified.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        }
+        Ok(leaf)
     }
 
     /// Whether a client may use this verified certificate from this address. Always true unless `check_addresses` is
