@@ -10,7 +10,8 @@
 //!
 //! * [`page`] — the layout of pages;
 //! * [`writer`] — writes a file from its first byte to its last, without going back;
-//! * [`reader`] — reads a file and checks all of its pages;
+//! * [`reader`] — reads a file and checks all of its pages; [`live`] — reads it while etcd commits to it;
+//! * [`scan`] — one interface to both;
 //! * [`snapshot`] — the hash at the end of a snapshot, and what its status says;
 //! * [`schema`] — etcd's buckets, and how it encodes what is in them.
 //!
@@ -23,10 +24,12 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod live;
 pub mod page;
 pub mod raft;
 pub mod raft_state;
 pub mod reader;
+pub mod scan;
 pub mod schema;
 pub mod snapshot;
 pub mod v2;
@@ -36,3 +39,10 @@ pub mod writer;
 
 pub use reader::{Bucket, Reader};
 pub use writer::{Size, Writer};
+
+/// Whether etcd may write to a member's files while they are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Stopped,
+    Running,
+}

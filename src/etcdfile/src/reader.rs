@@ -105,6 +105,8 @@ impl Reader {
             }
         }
         let Some(meta) = found else { return known };
+        // Again, because a running etcd may have extended the file for this commit.
+        let len = file.metadata()?.len();
         if meta.pages < 3 || meta.pages.checked_mul(meta.page_size).is_none_or(|bytes| bytes > len) {
             return Err(corrupt(format!(
                 "it has {len} bytes, and its {} pages of {} bytes need more: it is incomplete",
@@ -119,6 +121,11 @@ impl Reader {
         self.meta.pages * self.meta.page_size
     }
 
+    /// The number of the commit that this reader sees.
+    pub(crate) fn transaction(&self) -> u64 {
+        self.meta.transaction
+    }
+
     pub fn visited(&self) -> VisitedPages {
         // The number of pages was checked against the length of the file.
         let mut visited = vec![false; usize::try_from(self.meta.pages).unwrap_or(usize::MAX)];
@@ -129,20 +136,27 @@ impl Reader {
     pub fn buckets(&self, visited: &mut VisitedPages) -> Result<Vec<Bucket>, Error> {
         let mut buckets = Vec::new();
         let mut last = None;
-        self.walk(self.meta.root, visited, &mut last, 0, &mut |flags, name, value| {
-            let (root, inline) = value
-                .split_first_chunk()
-                .ok_or_else(|| corrupt("a bucket without a root"))?;
-            if flags != BUCKET || inline.len() < 8 {
-                return Err(corrupt(format!("{} is no bucket", name.escape_ascii())));
-            }
-            buckets.push(Bucket {
-                name: name.to_vec(),
-                root: u64::from_le_bytes(*root),
-                inline: inline[8..].to_vec(),
-            });
-            Ok(())
-        })?;
+        self.walk(
+            self.meta.root,
+            None,
+            visited,
+            &mut last,
+            0,
+            &mut |flags, name, value| {
+                let (root, inline) = value
+                    .split_first_chunk()
+                    .ok_or_else(|| corrupt("a bucket without a root"))?;
+                if flags != BUCKET || inline.len() < 8 {
+                    return Err(corrupt(format!("{} is no bucket", name.escape_ascii())));
+                }
+                buckets.push(Bucket {
+                    name: name.to_vec(),
+                    root: u64::from_le_bytes(*root),
+                    inline: inline[8..].to_vec(),
+                });
+                Ok(())
+            },
+        )?;
         Ok(buckets)
     }
 
@@ -153,14 +167,26 @@ impl Reader {
         visited: &mut VisitedPages,
         each: Each<'_, E>,
     ) -> Result<(), E> {
+        self.entries_after(bucket, None, visited, each)
+    }
+
+    /// Like [`Self::entries`], but skips the keys up to `after`.
+    pub(crate) fn entries_after<E: From<Error>>(
+        &self,
+        bucket: &Bucket,
+        after: Option<&[u8]>,
+        visited: &mut VisitedPages,
+        each: Each<'_, E>,
+    ) -> Result<(), E> {
         let mut last = None;
         let mut take = |flags, key: &[u8], value: &[u8]| match flags {
+            0 if after.is_some_and(|after| key <= after) => Ok(()),
             0 => each(key, value),
             _ => Err(corrupt("a bucket within a bucket").into()),
         };
         match bucket.root {
             0 => leaf(&bucket.inline, &mut last, &mut take),
-            root => self.walk(root, visited, &mut last, 0, &mut take),
+            root => self.walk(root, after, visited, &mut last, 0, &mut take),
         }
     }
 
@@ -195,9 +221,11 @@ impl Reader {
         }
     }
 
+    /// Skips the subtrees whose keys all lie before `after`.
     fn walk<E: From<Error>>(
         &self,
         id: u64,
+        after: Option<&[u8]>,
         visited: &mut VisitedPages,
         last: &mut Option<Vec<u8>>,
         depth: usize,
@@ -211,9 +239,15 @@ impl Reader {
             return leaf(&node, last, each);
         }
         for at in 0..count(&node) {
+            if let Some(after) = after
+                && at + 1 < count(&node)
+                && first_key(&node, at + 1)? <= after
+            {
+                continue;
+            }
             let element = element(&node, at)?;
             let child = u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7].map(|byte| element[8 + byte]));
-            self.walk(child, visited, last, depth + 1, each)?;
+            self.walk(child, after, visited, last, depth + 1, each)?;
         }
         Ok(())
     }
@@ -287,6 +321,16 @@ fn count(node: &[u8]) -> usize {
 fn element(node: &[u8], at: usize) -> Result<&[u8; ELEMENT], Error> {
     let element = node.get(HEADER + at * ELEMENT..).and_then(|rest| rest.first_chunk());
     element.ok_or_else(|| corrupt("a page has fewer elements than it says"))
+}
+
+/// The lowest key below a child of a branch.
+fn first_key(branch: &[u8], at: usize) -> Result<&[u8], Error> {
+    let raw = element(branch, at)?;
+    let number = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|byte| raw[at + byte])) as usize;
+    let key = branch
+        .get(HEADER + at * ELEMENT + number(0)..)
+        .and_then(|rest| rest.get(..number(4)));
+    key.ok_or_else(|| corrupt("a key ends outside of its page"))
 }
 
 /// Calls `each` with the flags, key and value of each element of a leaf.

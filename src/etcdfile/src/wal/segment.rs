@@ -1,12 +1,16 @@
-//! Reads the records of one segment, and tells a torn write from corruption.
+//! Decodes the frames of one segment, and tells a torn write from corruption.
 //!
 //! etcd takes an unreadable record for a torn write if the file ends within it or one of its sectors is all zeros
 //! (`isTornEntry` in `wal/decoder.go`). This reader also looks at what follows, because etcd's rule alone drops synced
 //! entries after a zeroed sector or a changed length.
 
+use std::fs::File;
+use std::io;
+
 use prost::Message;
 use prost::encoding::decode_varint;
 
+use super::frames::read_up_to;
 use super::{CHECKSUM, ENTRY, STATE};
 use crate::raft::Record;
 
@@ -15,11 +19,10 @@ pub const HEADER: usize = 8;
 /// A disk writes this many bytes atomically.
 const SECTOR: usize = 512;
 
-/// The content of a segment at an offset.
-pub enum Scanned {
-    Record(Frame),
-    /// Only zeros follow.
-    End,
+/// What follows the last good record of a segment.
+pub enum Ending {
+    /// Only zeros.
+    Clean,
     /// A write that a crash interrupted.
     Torn,
     Corrupt(&'static str),
@@ -27,40 +30,72 @@ pub enum Scanned {
 
 pub struct Frame {
     pub record: Record,
-    /// Length of the encoded record.
-    pub len: usize,
     /// Offset of the next frame.
     pub end: usize,
 }
 
-/// `checksum` is the checksum of the previous record, if there is one.
-pub fn read(segment: &[u8], offset: usize, checksum: Option<u32>) -> Scanned {
-    match frame(segment, offset) {
-        Some(frame) if continues(&frame.record, checksum) => Scanned::Record(frame),
-        _ if is_zero(&segment[offset..]) => Scanned::End,
-        _ if has_wrong_length(segment, offset, checksum) => Scanned::Corrupt("has a wrong length"),
-        _ if !looks_torn(segment, offset) => Scanned::Corrupt("has a wrong checksum"),
-        _ if is_synced_after(segment, offset) => Scanned::Corrupt("is unreadable, and synced entries follow it"),
-        _ => Scanned::Torn,
+/// `offset` is the end of the last good record, and `checksum` its checksum, if there is one.
+pub fn ending(file: &File, offset: u64, checksum: Option<u32>) -> io::Result<Ending> {
+    let Some(end) = end_of_data(file, offset)? else {
+        return Ok(Ending::Clean);
+    };
+    // A record that reaches beyond these zeros has an empty sector, so it counts as torn without the rest.
+    let within_sector = (offset % SECTOR as u64) as usize;
+    let len = usize::try_from(end - offset).map_err(io::Error::other)? + within_sector + 2 * SECTOR;
+    let mut rest = vec![0; len];
+    let read = read_up_to(file, &mut rest, offset - within_sector as u64)?;
+    rest.resize(read.max(within_sector), 0);
+    Ok(if has_wrong_length(&rest, within_sector, checksum) {
+        Ending::Corrupt("has a wrong length")
+    } else if !looks_torn(&rest, within_sector) {
+        Ending::Corrupt("has a wrong checksum")
+    } else if is_synced_after(&rest, within_sector) {
+        Ending::Corrupt("is unreadable, and synced entries follow it")
+    } else {
+        Ending::Torn
+    })
+}
+
+/// An offset after which the file has only zeros. `None` if that holds for `from`.
+fn end_of_data(file: &File, from: u64) -> io::Result<Option<u64>> {
+    let mut block = vec![0; 128 * SECTOR];
+    let mut offset = from;
+    let mut end = None;
+    loop {
+        let read = read_up_to(file, &mut block, offset)?;
+        if read == 0 {
+            return Ok(end);
+        }
+        offset += read as u64;
+        if !is_zero(&block[..read]) {
+            end = Some(offset);
+        }
     }
+}
+
+/// The lengths that the header at `offset` gives to its record and to its frame.
+pub fn lengths(segment: &[u8], offset: usize) -> Option<(usize, usize)> {
+    let header = u64::from_le_bytes(*segment.get(offset..)?.first_chunk()?);
+    let len = usize::try_from(header & ((1 << 56) - 1)).ok()?;
+    let padding = if header >> 63 == 1 { header >> 56 & 7 } else { 0 };
+    (header != 0).then_some((len, len.checked_add(HEADER + padding as usize)?))
 }
 
 /// The length of the record at `offset`, and the end of its frame.
 fn bounds(segment: &[u8], offset: usize) -> Option<(usize, usize)> {
-    let header = u64::from_le_bytes(*segment.get(offset..)?.first_chunk()?);
-    let len = usize::try_from(header & ((1 << 56) - 1)).ok()?;
-    let padding = if header >> 63 == 1 { header >> 56 & 7 } else { 0 };
-    let end = len.checked_add(offset + HEADER + padding as usize)?;
-    (header != 0 && end <= segment.len()).then_some((len, end))
+    let (len, frame_len) = lengths(segment, offset)?;
+    let end = offset.checked_add(frame_len)?;
+    (end <= segment.len()).then_some((len, end))
 }
 
-fn frame(segment: &[u8], offset: usize) -> Option<Frame> {
+pub fn frame(segment: &[u8], offset: usize) -> Option<Frame> {
     let (len, end) = bounds(segment, offset).filter(|(_, end)| end.is_multiple_of(HEADER))?;
     let record = Record::decode(&segment[offset + HEADER..][..len]).ok()?;
-    Some(Frame { record, len, end })
+    Some(Frame { record, end })
 }
 
-fn continues(record: &Record, checksum: Option<u32>) -> bool {
+/// `checksum` is that of the previous record, if there is one.
+pub fn continues(record: &Record, checksum: Option<u32>) -> bool {
     match record.kind {
         CHECKSUM => checksum.is_none_or(|checksum| checksum == record.checksum),
         _ => crc32c::crc32c_append(checksum.unwrap_or(0), &record.data) == record.checksum,
@@ -111,7 +146,7 @@ fn is_synced_after(segment: &[u8], mut offset: usize) -> bool {
     let mut has_entry = false;
     let mut has_state = false;
     while offset < segment.len() {
-        let Some(Frame { record, end, .. }) = frame(segment, offset) else {
+        let Some(Frame { record, end }) = frame(segment, offset) else {
             offset += HEADER;
             continue;
         };
