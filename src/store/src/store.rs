@@ -5,6 +5,7 @@ mod browse;
 mod contents;
 mod defragment;
 mod feed;
+mod forecast;
 mod history;
 mod limits;
 mod memory_demand;
@@ -43,6 +44,7 @@ use crate::tables::v2::Tree;
 
 pub use self::contents::{Contents, StoredVersion};
 pub use self::feed::{FEED_PART_BYTES, Feed, FeedSink, FeedStart};
+pub use self::forecast::{Forecast, Needs};
 pub use self::memory_demand::MemoryDemand;
 pub use self::memory_reservation::{Reservation, ReservedMemory};
 pub use self::range_piece::{DetachedPiece, Piece};

@@ -30,7 +30,7 @@ use super::Error;
 
 pub(super) use checksummed::{Checksummed, write_format};
 pub(super) use direct_writer::DirectWriter;
-pub use file::{FileDisk, FileLocation};
+pub use file::{FileDisk, FileLocation, UnnamedLocation};
 
 /// One growing array of bytes with a reserve of space beside it.
 pub trait Disk: std::fmt::Debug + Send + Sync + 'static {

@@ -128,6 +128,11 @@ pub(super) fn expected_bytes(view: &View, index: &Index) -> Result<usize, Error>
     for table in LARGE_TABLES {
         view.scan_system(table, |name, value| bytes += LEASE_BYTES + name.len() + value.len())?;
     }
+    Ok(bytes + attached_bytes(index))
+}
+
+/// The memory that the keys with a lease count beside the index.
+pub(crate) fn attached_bytes(index: &Index) -> usize {
     let mut attachments = Attachments::default();
     let mut keys_by_lease = BTreeMap::new();
     index.each_newest(|key, newest| {
@@ -137,7 +142,7 @@ pub(super) fn expected_bytes(view: &View, index: &Index) -> Result<usize, Error>
             *keys += 1;
         }
     });
-    Ok(bytes + attachments.bytes())
+    attachments.bytes()
 }
 
 /// One thread reads the rows, which mostly waits for the disk, while another sorts them.

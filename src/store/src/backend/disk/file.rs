@@ -184,6 +184,65 @@ impl Location for FileLocation {
     }
 }
 
+/// Files without a name and without a reserve, for a store that must leave nothing behind, even if it is killed. Clones
+/// share the files.
+#[derive(Clone, Debug)]
+pub struct UnnamedLocation {
+    /// Each file has this path for a moment.
+    path: PathBuf,
+    files: Arc<Mutex<UnnamedFiles>>,
+}
+
+#[derive(Debug, Default)]
+struct UnnamedFiles {
+    current: Option<Arc<FileDisk>>,
+    incoming: Option<Arc<FileDisk>>,
+}
+
+impl UnnamedLocation {
+    pub fn new(path: &Path) -> Self {
+        Self {
+            path: path.to_owned(),
+            files: Arc::default(),
+        }
+    }
+
+    /// Frees the files of the closed store gradually. The end of the process would free them at once, which delays the
+    /// syncs of other processes.
+    pub fn free(self) {
+        let UnnamedFiles { current, incoming } = std::mem::take(&mut *self.files.lock());
+        for disk in current.into_iter().chain(incoming) {
+            quorate_os::fs::truncate_gradually(&disk.file);
+        }
+    }
+}
+
+impl Location for UnnamedLocation {
+    fn current(&self) -> Result<Option<Arc<dyn Disk>>, Error> {
+        Ok(self.files.lock().current.clone().map(|disk| disk as _))
+    }
+
+    fn incoming(&self) -> Result<Arc<dyn Disk>, Error> {
+        let disk = FileDisk::open(&self.path, true)?;
+        disk.open_direct(&self.path);
+        std::fs::remove_file(&self.path).map_err(failed("unlink backend file", &self.path))?;
+        self.files.lock().incoming = Some(disk.clone());
+        Ok(disk)
+    }
+
+    fn adopt(&self) -> Result<(), Error> {
+        let mut files = self.files.lock();
+        let disk = files.incoming.take().ok_or(Error::Closed)?;
+        disk.direct.lock().take();
+        files.current = Some(disk);
+        Ok(())
+    }
+
+    fn discard(&self) {
+        self.files.lock().incoming = None;
+    }
+}
+
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
