@@ -24,6 +24,7 @@ mod database;
 mod defragment;
 pub mod disk;
 mod error;
+mod forecast;
 mod format;
 mod observer;
 mod options;
@@ -61,6 +62,7 @@ pub(crate) use self::defragment::Adopt;
 use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};
 use self::disk::{Disk, FileLocation, Location, WaitingDisk};
 pub use self::error::Error;
+pub(crate) use self::forecast::SizeForecast;
 pub use self::format::{Format, MetaRow};
 pub(crate) use self::format::{decode_meta, put_varint, take_varint};
 pub use self::observer::{CommitStats, CompactionSlice, Observer};
@@ -73,6 +75,7 @@ pub(crate) use self::snapshot_format::StreamRow;
 pub(crate) use self::snapshot_import::{Import, OnRows};
 pub use self::synced_log::SyncedLog;
 use self::values::Cutter;
+pub(crate) use self::values::Form;
 pub use self::view::View;
 use self::view::{InUse, Published};
 use crate::simulation_hooks::OnWork;
@@ -533,6 +536,12 @@ impl Backend {
             None => committer.close(),
         }
     }
+}
+
+/// Records that the closed file was received whole, so that a log need not have the entries that were applied to it.
+pub(crate) fn mark_installed(location: &dyn Location, cache_bytes: usize) -> Result<(), Error> {
+    let disk = location.current()?.ok_or(Error::Closed)?;
+    database::mark_installed(database::open(WaitingDisk::new(disk, 0), cache_bytes)?)
 }
 
 impl Drop for Backend {

@@ -23,7 +23,7 @@ use anyhow::Context as _;
 use quorate_client::http::{Dial, DialError, Dialing};
 use quorate_runtime::tls::handshake_error::is_tls;
 use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions, explain};
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
@@ -111,6 +111,19 @@ impl Dialer {
         let dialled = tokio::time::timeout(self.timeout, dialled).await;
         let dialled = dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         dialled.map_err(|error| failed(url, &error))
+    }
+
+    /// The certificate that a peer presents at a URL with TLS, if it is valid for that URL.
+    pub async fn certificate_at(&self, url: &Url) -> io::Result<CertificateDer<'static>> {
+        let handshake = async {
+            let tls = self.tls.get_or_try_init(load_default).await?;
+            let stream = tls
+                .connect(server_name(url)?, Alpn::None, self.socket(url).await?)
+                .await?;
+            let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            leaf.cloned().ok_or_else(|| io::Error::other("it has no certificate"))
+        };
+        tokio::time::timeout(self.timeout, handshake).await?
     }
 
     async fn socket(&self, url: &Url) -> io::Result<Box<dyn PeerStream>> {

@@ -12,6 +12,7 @@ use quorate_telemetry::metrics::peers::{self as counted, Peers};
 use quorate_types::Url;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -46,6 +47,7 @@ struct Peer {
     control: Arc<CallSender>,
     log: Arc<CallSender>,
     up_since: Arc<Mutex<Option<Instant>>>,
+    level: Arc<AtomicU32>,
     urls: watch::Sender<Vec<Url>>,
 }
 
@@ -74,6 +76,7 @@ impl Links {
     fn peer(&self, id: u64, urls: Vec<Url>) -> Peer {
         let (urls, changes) = watch::channel(urls);
         let up_since = Arc::<Mutex<Option<Instant>>>::default();
+        let level = Arc::<AtomicU32>::default();
         let metrics = self.metrics.peer(id);
         let lane = |kind: peer::Lane, up_since: Arc<Mutex<Option<Instant>>>| {
             let sender = Arc::<CallSender>::default();
@@ -85,6 +88,7 @@ impl Links {
                 urls: changes.clone(),
                 sender: sender.clone(),
                 up_since,
+                level: level.clone(),
                 metrics: metrics.clone(),
                 idle_timeout: self.idle_timeout,
             };
@@ -98,6 +102,7 @@ impl Links {
             control,
             log,
             up_since,
+            level,
             urls,
         }
     }
@@ -152,14 +157,16 @@ impl Network for Links {
             let reason = "it has not completed a handshake".to_owned();
             return Box::pin(std::future::ready(Err(PeerError::Unreachable { to, reason })));
         }
-        let urls = self.peers.lock().get(&to).map(|peer| peer.urls.borrow().clone());
+        let known = |peer: &Peer| (peer.urls.borrow().clone(), peer.level.load(Ordering::Relaxed));
+        let (urls, level) = self.peers.lock().get(&to).map(known).unwrap_or_default();
         let metrics = self.metrics.peer(to);
         let sending = send_snapshot::SnapshotSender {
             to,
             hello: self.local.hello(to),
             dialer: self.dialer.clone(),
             metrics: metrics.clone(),
-            urls: urls.unwrap_or_default(),
+            urls,
+            level,
             directories: self.local.directories.clone(),
         };
         Box::pin(async move {

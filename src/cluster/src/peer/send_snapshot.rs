@@ -44,6 +44,8 @@ pub struct SnapshotSender {
     pub dialer: Dialer,
     pub metrics: Arc<Peer>,
     pub urls: Vec<Url>,
+    /// The receiver's feature level.
+    pub level: u32,
     /// The directories of the store and the log.
     pub directories: Vec<PathBuf>,
 }
@@ -90,7 +92,7 @@ impl SnapshotSender {
         let (pieces, mut read) = mpsc::channel(READ_AHEAD);
         let metrics = self.metrics;
         let read_by = metrics.clone();
-        let mut unread = image.read();
+        let mut unread = image.read_for(self.level);
         let told = urgency.clone();
         let reading = urgency.run("send snapshot", move || {
             let Some(piece) = unread.next() else {

@@ -14,7 +14,7 @@ use super::format::{self, Format};
 use super::shared::Queued;
 use super::size::Size;
 use super::snapshot_format::StreamRow;
-use super::values::{Cutter, Placement, ValueWriter, distance, remove_run};
+use super::values::{Cutter, Form, Placement, ValueWriter, distance, remove_run};
 use crate::yielding::Yielding;
 
 /// The state as of the last commit.
@@ -251,7 +251,7 @@ pub(super) fn commit(
         values.append(cutter, &mut size, |append| {
             for row in live().filter(|row| !row.tombstone) {
                 format::encode_value(row.id, &row.value, &mut encoded);
-                append(row.id, &encoded)?;
+                append(row.id, Form::Sealed, &encoded)?;
             }
             Ok(())
         })?;
@@ -311,7 +311,7 @@ impl CopiedRows {
         values.append(&mut self.cutter, &mut self.size, |append| {
             for row in rows {
                 if let Some(value) = &row.value {
-                    append(row.id, value)?;
+                    append(row.id, row.form, value)?;
                     self.yielding.pass(value.len());
                 }
             }
@@ -421,7 +421,19 @@ pub(super) fn put_record(
     Ok(())
 }
 
-/// Writes all metadata except `installed`, which never changes.
+/// Makes the file equal to one that was received with its present content, and closes it.
+pub(super) fn mark_installed(Opened { db, metadata, .. }: Opened) -> Result<(), Error> {
+    let write = begin(&db)?;
+    {
+        let mut system = write.open_table(format::SYSTEM).during("open table system")?;
+        put_position(&mut system, format::APPLIED_BEFORE_RECORD, metadata.applied)?;
+        put_position(&mut system, format::INSTALLED_RECORD, metadata.applied)?;
+    }
+    write.commit().during("commit to the backend")?;
+    db.close().during("close backend file")
+}
+
+/// Writes all metadata except `installed`, which no entry changes.
 pub(super) fn put_metadata(system: &mut System<'_>, metadata: &CommitMetadata) -> Result<(), Error> {
     put_position(system, format::APPLIED_RECORD, metadata.applied)?;
     put_position(system, format::APPLIED_BEFORE_RECORD, metadata.applied_before)?;

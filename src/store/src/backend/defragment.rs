@@ -22,6 +22,7 @@ use super::shared::Queued;
 use super::size::Size;
 use super::snapshot_export::{FIRST_RECORD, Image};
 use super::snapshot_format::StreamRow;
+use super::values::Form;
 use crate::yielding::Yielding;
 
 /// The changes of commits other than added rows. Superfluous entries do no harm, because the current values are read
@@ -150,6 +151,7 @@ impl DefragmentCopy {
             let mut bytes = 0;
             let yielding = &mut self.yielding;
             image.each_row(Bound::Excluded(self.copied), |id, meta, value| {
+                let value = value.map(|value| value.sealed);
                 let len = meta.len() + value.map_or(0, <[u8]>::len);
                 bytes += len;
                 yielding.pass(len);
@@ -157,6 +159,7 @@ impl DefragmentCopy {
                     id,
                     meta: Bytes::copy_from_slice(meta),
                     value: value.map(Bytes::copy_from_slice),
+                    form: Form::Sealed,
                 });
                 if bytes < self.commit_bytes {
                     ControlFlow::Continue(())

@@ -1,5 +1,5 @@
-//! Sends one commit of the file as a stream, see [`snapshot_format`](super::snapshot_format). Rows are sent as format 1
-//! stores them, with their stored CRC. The CRC is checked before, so that corruption is not passed on.
+//! Sends one commit of the file as a stream, see [`snapshot_format`](super::snapshot_format). Values are sent
+//! with their stored CRC. The CRC is checked before, so that corruption is not passed on.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use super::error::{Context, Error};
 use super::format::{self, MetaRow, OWN};
 use super::shared::Shared;
 use super::snapshot_format::{self, Counts, Encoder, Header};
+use super::values::{Form, Packer, StoredValue};
 use super::view::Tables;
 use crate::file_reads;
 use crate::yielding::Yielding;
@@ -48,8 +49,9 @@ impl Image {
             .transpose()
     }
 
-    pub fn pieces(&self) -> Pieces {
+    pub fn pieces(&self, form: Form) -> Pieces {
         Pieces {
+            form,
             image: self.clone(),
             encoder: Encoder::default(),
             at: Section::Header,
@@ -58,12 +60,12 @@ impl Image {
         }
     }
 
-    /// Calls `each` with the rows and their sealed values, ascending, until it breaks. Corruption causes an error before
+    /// Calls `each` with the rows and their values, ascending, until it breaks. Corruption causes an error before
     /// `each` sees the row.
     pub(super) fn each_row(
         &self,
         from: Bound<RowId>,
-        mut each: impl FnMut(RowId, &[u8], Option<&[u8]>) -> ControlFlow<()>,
+        mut each: impl FnMut(RowId, &[u8], Option<StoredValue<'_>>) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let range = (from, Bound::Unbounded);
         let mut values = self.tables.values.reader(|error| self.shared.read_failed(error));
@@ -74,9 +76,9 @@ impl Image {
             let flow = if format::decode_meta(id, meta)?.tombstone {
                 each(id, meta, None)
             } else {
-                values.read(id, |sealed| {
-                    format::decode_value(id, sealed)?;
-                    Ok(each(id, meta, Some(sealed)))
+                values.read_stored(id, |value| {
+                    format::decode_value(id, value.sealed)?;
+                    Ok(each(id, meta, Some(value)))
                 })?
             };
             if flow.is_break() {
@@ -105,7 +107,7 @@ impl Image {
         let mut outcome = Ok(());
         self.each_row(Bound::Unbounded, |id, meta, value| {
             let decoded = format::decode_meta(id, meta).and_then(|meta| {
-                let value = value.map(|value| format::decode_value(id, value)).transpose()?;
+                let value = value.map(|value| format::decode_value(id, value.sealed)).transpose()?;
                 Ok((meta, value.unwrap_or_default()))
             });
             match decoded {
@@ -169,6 +171,7 @@ impl Image {
 /// Iterates over the pieces of the stream. It ends after the first error.
 pub(crate) struct Pieces {
     image: Image,
+    form: Form,
     encoder: Encoder,
     at: Section,
     counts: Counts,
@@ -234,6 +237,7 @@ impl Pieces {
     fn rows(&mut self, from: Bound<RowId>) -> Result<Option<Bytes>, Error> {
         let Self {
             image,
+            form,
             at,
             counts,
             yielding,
@@ -242,19 +246,29 @@ impl Pieces {
         let mut body = Encoder::body(PIECE_BYTES);
         let begun = body.len();
         *at = Section::Records(Bound::Unbounded);
+        let mut packer = Packer::default();
+        // Without compression, because that bounds the work for a piece, and the memory that its receiver needs.
+        let mut plain_len = begun;
         image.each_row(from, |id, meta, value| {
+            let sent = value.map(|value| match form {
+                Form::Sealed => value.sealed,
+                Form::Packed => value.packed.unwrap_or_else(|| packer.pack(value.sealed)),
+            });
             let before = body.len();
-            snapshot_format::put_row(&mut body, id, meta, value);
+            snapshot_format::put_row(&mut body, id, meta, sent);
             counts.rows += 1;
-            yielding.pass(body.len() - before);
-            if body.len() < PIECE_BYTES {
+            let sealed_len = value.map_or(0, |value| value.sealed.len());
+            let row_len = body.len() - before - sent.map_or(0, <[u8]>::len) + sealed_len;
+            yielding.pass(row_len);
+            plain_len += row_len;
+            if plain_len.max(body.len()) < PIECE_BYTES {
                 return ControlFlow::Continue(());
             }
             *at = Section::Rows(Bound::Excluded(id));
             ControlFlow::Break(())
         })?;
         let any = body.len() > begun;
-        any.then(|| self.encoder.rows(body)).transpose()
+        any.then(|| self.encoder.rows(self.form, body)).transpose()
     }
 
     fn records(&mut self, from: Bound<Vec<u8>>) -> Result<Option<Bytes>, Error> {

@@ -13,6 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::change::{Applied, RowId};
 use super::error::Error;
 use super::format::{put_varint, take_varint};
+use super::values::Form;
 
 /// Format number of the stream. Any other number is refused.
 const FORMAT: u32 = 1;
@@ -25,6 +26,7 @@ const HEAD_LEN: usize = 5;
 const BODY_MAX: usize = 1 << 30;
 
 const ROWS: u8 = b'R';
+const PACKED_ROWS: u8 = b'P';
 const RECORDS: u8 = b'S';
 const END: u8 = b'E';
 
@@ -73,8 +75,12 @@ impl Encoder {
         body
     }
 
-    pub fn rows(&mut self, body: Vec<u8>) -> Result<Bytes, Error> {
-        self.frame(ROWS, body)
+    pub fn rows(&mut self, form: Form, body: Vec<u8>) -> Result<Bytes, Error> {
+        let kind = match form {
+            Form::Sealed => ROWS,
+            Form::Packed => PACKED_ROWS,
+        };
+        self.frame(kind, body)
     }
 
     pub fn records(&mut self, body: Vec<u8>) -> Result<Bytes, Error> {
@@ -110,7 +116,7 @@ impl Encoder {
 pub(super) enum Part {
     Header(Header),
     /// To be read with [`take_row`].
-    Rows(Bytes),
+    Rows(Form, Bytes),
     /// To be read with [`take_record`].
     Records(Bytes),
     End(Counts),
@@ -162,7 +168,8 @@ impl Decoder {
         };
         frame.advance(HEAD_LEN);
         match kind {
-            ROWS => Ok(Some(Part::Rows(frame))),
+            ROWS => Ok(Some(Part::Rows(Form::Sealed, frame))),
+            PACKED_ROWS => Ok(Some(Part::Rows(Form::Packed, frame))),
             RECORDS => Ok(Some(Part::Records(frame))),
             END if len == 16 => {
                 self.ended = true;
@@ -256,9 +263,10 @@ pub(crate) struct StreamRow {
     pub id: RowId,
     pub meta: Bytes,
     pub value: Option<Bytes>,
+    pub form: Form,
 }
 
-pub(super) fn take_row(body: &mut Bytes) -> Result<StreamRow, Error> {
+pub(super) fn take_row(form: Form, body: &mut Bytes) -> Result<StreamRow, Error> {
     let mut take = || {
         if body.len() < 12 {
             return None;
@@ -275,7 +283,7 @@ pub(super) fn take_row(body: &mut Bytes) -> Result<StreamRow, Error> {
             }
             _ => Some(take_counted(body, 1)?),
         };
-        Some(StreamRow { id, meta, value })
+        Some(StreamRow { id, meta, value, form })
     };
     take().ok_or_else(|| bad("a row can't be read"))
 }

@@ -13,6 +13,7 @@ use super::disk::{DirectWriter, Disk, WaitingDisk};
 use super::error::{Context, Error};
 use super::format::{self, Format, OWN};
 use super::snapshot_format::{self, Counts, Decoder, Header, Part, StreamRow, bad};
+use super::values::{self, Form};
 
 pub(crate) struct Import {
     disk: Arc<dyn Disk>,
@@ -68,6 +69,10 @@ impl Import {
         })
     }
 
+    pub fn commit_bytes(&self) -> usize {
+        self.commit_bytes
+    }
+
     /// Takes the next bytes of the stream, cut anywhere. After an error all further calls fail.
     pub fn push(&mut self, bytes: Bytes) -> Result<(), Error> {
         if self.failed {
@@ -83,10 +88,10 @@ impl Import {
         while let Some(part) = self.decoder.next()? {
             match part {
                 Part::Header(header) => self.header = Some(checked(header)?),
-                Part::Rows(mut body) => {
+                Part::Rows(form, mut body) => {
                     self.bytes += body.len();
                     while !body.is_empty() {
-                        let row = snapshot_format::take_row(&mut body)?;
+                        let row = snapshot_format::take_row(form, &mut body)?;
                         self.take_row(row)?;
                     }
                 }
@@ -107,18 +112,28 @@ impl Import {
     }
 
     fn take_row(&mut self, row: StreamRow) -> Result<(), Error> {
-        let StreamRow { id, meta, value } = &row;
+        let StreamRow { id, meta, value, form } = &row;
         let revision = self.header.map_or(0, |header| header.revision);
         if *id <= self.newest || id.main > revision {
             return Err(bad(format!("revision {}.{} is out of order", id.main, id.sub)));
         }
         let decoded = format::decode_meta(*id, meta).map_err(as_bad)?;
-        let len = match value {
-            Some(value) => Some(format::decode_value(*id, value).map_err(as_bad)?.len() as u64),
-            None => None,
+        let sealed_len = match (value, form) {
+            (None, _) => None,
+            (Some(sealed), Form::Sealed) => {
+                format::decode_value(*id, sealed).map_err(as_bad)?;
+                Some(sealed.len())
+            }
+            // The sender has unpacked it to check its CRC, and the frame's CRC has covered it since.
+            (Some(packed), Form::Packed) => Some(values::sealed_len(packed).unwrap_or_default()),
         };
-        if len != (!decoded.tombstone).then_some(decoded.value_len) {
+        if sealed_len != (!decoded.tombstone).then(|| format::stored_value_len(decoded.value_len)) {
             return Err(bad(format!("revision {}.{} has a wrong value length", id.main, id.sub)));
+        }
+        if self.copied.placement.format() == Format::WholeValues {
+            // The commit unpacks the value.
+            let sent_len = value.as_ref().map_or(0, Bytes::len);
+            self.bytes += sealed_len.unwrap_or(0).saturating_sub(sent_len);
         }
         self.newest = *id;
         self.counts.rows += 1;

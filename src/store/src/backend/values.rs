@@ -1,7 +1,7 @@
 //! The values of rows, as the file stores them.
 //!
-//! Outside of this module a value is *sealed*: its CRC and its plain bytes, as [`format::encode_value`] makes them and
-//! as snapshots send them. Format 1 stores that as one row of the table `values`. Format 2 stores it in `pieces`:
+//! Outside of this module a value is *sealed*: its CRC and its plain bytes, as [`format::encode_value`] makes them.
+//! Format 1 stores that as one row of the table `values`. Format 2 stores it in `pieces`:
 //!
 //! ```text
 //!  sealed value ── packing ──► its length, then its bytes or their LZ4 block ── cutting ──► pieces that fill pages
@@ -20,9 +20,26 @@ mod writer;
 use super::change::RowId;
 use super::format::Format;
 
+pub(super) use self::packing::{Packer, sealed_len};
 pub(super) use self::pieces::Cutter;
 pub(super) use self::reader::ValueTables;
 pub(super) use self::writer::{ValueWriter, remove_run};
+
+/// How a value is given to the file, or sent in a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    Sealed,
+    /// It needs no second compression.
+    Packed,
+}
+
+/// A value as it was read.
+#[derive(Clone, Copy)]
+pub(super) struct StoredValue<'a> {
+    pub sealed: &'a [u8],
+    /// `None` if the file has it whole.
+    pub packed: Option<&'a [u8]>,
+}
 
 /// Which table has the value of which row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -47,7 +47,7 @@ pub const CUTOVERS_KNOWN: u32 = 9;
 /// The feature level of members that enforce limits at apply, and record which user has a lease.
 pub const LIMITS_KNOWN: u32 = 10;
 
-/// The feature level of members that open a store of format 2. No command needs it.
+/// The feature level of members that open a store of format 2, and take packed values in a snapshot. No command needs it.
 pub const PIECES_KNOWN: u32 = 11;
 
 /// The feature level that a member needs to apply this command.

@@ -73,6 +73,10 @@ impl Incoming {
         })
     }
 
+    pub(crate) fn commit_bytes(&self) -> usize {
+        self.import.commit_bytes()
+    }
+
     /// Takes the next bytes of the stream, which may be cut anywhere. After an error it accepts no more.
     pub fn push(&mut self, bytes: Bytes) -> Result<(), Error> {
         Ok(self.import.push(bytes)?)

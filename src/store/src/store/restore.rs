@@ -6,7 +6,8 @@ use quorate_types::proto::quorate::auth_write::Change;
 use quorate_types::proto::quorate::{Ancestor, ClusterInit, Table, V2UsersRecord, V2UsersWrite};
 
 use super::Store;
-use crate::backend::{Applied, Row, SnapshotBuilder, SystemTable, SystemWrite};
+use crate::apply::Applier;
+use crate::backend::{self, Applied, Row, SnapshotBuilder, SystemTable, SystemWrite};
 use crate::command::{AUTH_KNOWN, LIMITS_KNOWN, V2_KNOWN};
 use crate::error::Error;
 use crate::state::load::RAFT_MEMBERSHIP_RECORD;
@@ -93,11 +94,23 @@ impl Store {
     ) -> Result<Restorer, Error> {
         Restorer::begin(Incoming::begin_with_room(&self.root, 0)?, applied, revision, compacted)
     }
+
+    /// Closes a restored store after entries were applied to it that are in no log. A member then starts on it as on a
+    /// store that it has received whole. No other handle of the store may exist.
+    pub fn close_as_installed(self, applier: Applier) -> Result<(), Error> {
+        applier.close()?;
+        let location = self.root.location.clone();
+        let cache_bytes = self.root.options.backend.cache_bytes;
+        drop(self);
+        Ok(backend::mark_installed(&*location, cache_bytes)?)
+    }
 }
 
 impl Restorer {
     fn begin(mut incoming: Incoming, applied: Applied, revision: i64, compacted: i64) -> Result<Self, Error> {
-        let (builder, first) = SnapshotBuilder::begin(applied, revision, compacted);
+        // Values shrink to about half, so this is the work for one commit.
+        let ahead_bytes = 2 * incoming.commit_bytes();
+        let (builder, first) = SnapshotBuilder::begin(applied, revision, compacted, ahead_bytes);
         incoming.push(first)?;
         Ok(Self { incoming, builder })
     }

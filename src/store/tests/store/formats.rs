@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_store::backend::Format;
-use quorate_store::command::Command;
+use quorate_store::command::{Command, PIECES_KNOWN};
 use quorate_store::testing::{MemDisk, MemLocation, Rng};
 use quorate_store::{Applier, Store};
 use quorate_types::proto::etcdserverpb::{CompactionRequest, PutRequest};
@@ -242,5 +242,28 @@ fn a_scattered_read_does_not_read_the_values_between() {
         while list.next_chunk(64 << 10).unwrap().is_some() {}
         let read = (member.location.disk().bytes_read() - before) as usize;
         assert!(read < 2 * 1000 * LEN, "{format:?}: {read} bytes");
+    }
+}
+
+#[test]
+fn a_snapshot_has_compressed_values_only_for_a_member_that_knows_them() {
+    let formats = [Format::WholeValues, Format::Pieces];
+    for (from, to) in formats.into_iter().flat_map(|from| formats.map(|to| (from, to))) {
+        let mut sender = Member::found(from);
+        sender.work();
+        sender.put(9, vec![7; 1_000_000]);
+        sender.store.flush().unwrap();
+        let image = sender.store.image().unwrap();
+        let stream = |level| Vec::from_iter(image.read_for(level).map(Result::unwrap)).concat();
+        let plain = sender.snapshot().concat();
+        assert!(stream(PIECES_KNOWN - 1) == plain);
+        let packed = stream(PIECES_KNOWN);
+        assert!(packed.len() + 900_000 < plain.len());
+
+        let mut receiver = Member::found(to);
+        let mut incoming = receiver.store.receive().unwrap();
+        incoming.push(packed.into()).unwrap();
+        receiver.applier.install(incoming.finish().unwrap()).unwrap();
+        assert!(receiver.restart().snapshot().concat() == plain, "{from:?} to {to:?}");
     }
 }

@@ -15,7 +15,7 @@ const EXPANSION_MAX: usize = 255;
 
 /// Has the buffers, which are reused from one value to the next.
 #[derive(Default)]
-pub(super) struct Packer {
+pub(in crate::backend) struct Packer {
     block: Vec<u8>,
     packed: Vec<u8>,
 }
@@ -41,7 +41,7 @@ fn compress<'b>(sealed: &[u8], buffer: &'b mut Vec<u8>) -> Option<&'b [u8]> {
 }
 
 /// The length of the sealed value, from the start of a packed one.
-pub(super) fn sealed_len(mut packed: &[u8]) -> Option<usize> {
+pub(in crate::backend) fn sealed_len(mut packed: &[u8]) -> Option<usize> {
     usize::try_from(take_varint(&mut packed)?).ok()
 }
 

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use redb::{AccessGuard, Cursor, Key, ReadOnlyTable, ReadTransaction, ReadableTable, StorageError, TableError};
 
 use super::pieces::{PIECES, PieceId};
-use super::{Placement, distance, packing};
+use super::{Placement, StoredValue, distance, packing};
 use crate::backend::change::RowId;
 use crate::backend::error::{Context, Error};
 use crate::backend::format;
@@ -70,6 +70,15 @@ pub(in crate::backend) struct ValueReader<'t, F> {
 impl<F: Fn(&Error)> ValueReader<'_, F> {
     /// Passes the sealed value to `with`. Its CRC is not checked yet. A missing value is reported as corruption.
     pub fn read<T>(&mut self, id: RowId, with: impl FnOnce(&[u8]) -> Result<T, Error>) -> Result<T, Error> {
+        self.read_stored(id, |value| with(value.sealed))
+    }
+
+    /// The same, with the packed bytes.
+    pub fn read_stored<T>(
+        &mut self,
+        id: RowId,
+        with: impl FnOnce(StoredValue<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         file_reads::assert_allowed();
         let is_near = |(last, reach): (RowId, i64)| last < id && distance(last, id) <= reach;
         if !self.last.take().is_some_and(is_near) {
@@ -84,7 +93,7 @@ impl<F: Fn(&Error)> ValueReader<'_, F> {
         let missing = || Error::missing(id);
         let whole;
         let first;
-        let sealed = if self.tables.placement.is_in_pieces(id) {
+        let (sealed, packed) = if self.tables.placement.is_in_pieces(id) {
             let table = self.tables.pieces.as_ref().ok_or_else(missing)?;
             let found = find(table, &mut self.pieces, PieceId::before(id), |piece| piece.row);
             let (mut piece, cursor);
@@ -101,15 +110,16 @@ impl<F: Fn(&Error)> ValueReader<'_, F> {
                 }
                 packed = &self.joined;
             }
-            packing::unpack(packed, &mut self.unpacked).ok_or_else(|| Error::checksum(id, "pieces"))?
+            let sealed = packing::unpack(packed, &mut self.unpacked);
+            (sealed.ok_or_else(|| Error::checksum(id, "pieces"))?, Some(packed))
         } else {
             let found = find(&self.tables.whole, &mut self.whole, id, |row| row);
             (_, whole, _) = found.map_err(failed)?.ok_or_else(missing)?;
-            whole.value()
+            (whole.value(), None)
         };
         let reach = if sealed.len() < LONG_VALUE_BYTES { i64::MAX } else { 1 };
         self.last = Some((id, reach));
-        with(sealed)
+        with(StoredValue { sealed, packed })
     }
 }
 

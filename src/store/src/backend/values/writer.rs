@@ -4,16 +4,16 @@ use std::ops::Bound;
 
 use redb::{Table, WriteTransaction};
 
-use super::Placement;
 use super::packing::{self, Packer};
 use super::pieces::{Cutter, PIECES, PieceId};
+use super::{Form, Placement};
 use crate::backend::change::RowId;
 use crate::backend::error::{Context, Error};
 use crate::backend::format;
 use crate::backend::size::Size;
 
-/// Takes the sealed value of a row.
-type Append<'a> = &'a mut dyn FnMut(RowId, &[u8]) -> Result<(), Error>;
+/// Takes the value of a row.
+type Append<'a> = &'a mut dyn FnMut(RowId, Form, &[u8]) -> Result<(), Error>;
 
 /// The tables of values in one write transaction.
 pub(in crate::backend) struct ValueWriter<'t> {
@@ -44,7 +44,12 @@ impl<'t> ValueWriter<'t> {
         let Some(pieces) = &mut self.pieces else {
             let doing = "write table values";
             let mut end = self.whole.upper_bound_mut(Bound::<RowId>::Unbounded).during(doing)?;
-            feed(&mut |id, sealed| {
+            let mut unpacked = Vec::new();
+            feed(&mut |id, form, value| {
+                let sealed = match form {
+                    Form::Sealed => value,
+                    Form::Packed => packing::unpack(value, &mut unpacked).ok_or_else(|| malformed(id))?,
+                };
                 size.add_row(sealed.len());
                 end.insert_before(id, sealed).during(doing)
             })?;
@@ -53,10 +58,13 @@ impl<'t> ValueWriter<'t> {
         let doing = "write table pieces";
         let mut end = pieces.upper_bound_mut(Bound::<PieceId>::Unbounded).during(doing)?;
         let mut packer = Packer::default();
-        feed(&mut |row, sealed| {
+        feed(&mut |row, form, value| {
             assert!(self.placement.is_in_pieces(row), "no reader would find {row:?}");
-            let mut left = packer.pack(sealed);
-            size.add_pieces(sealed.len(), left.len());
+            let (sealed_len, mut left) = match form {
+                Form::Sealed => (value.len(), packer.pack(value)),
+                Form::Packed => (packing::sealed_len(value).ok_or_else(|| malformed(row))?, value),
+            };
+            size.add_pieces(sealed_len, left.len());
             while !left.is_empty() {
                 let piece;
                 (piece, left) = left.split_at(cutter.next_len(left.len()));
@@ -100,6 +108,12 @@ impl<'t> ValueWriter<'t> {
         let range = PieceId::before(*first)..=PieceId::last(*last);
         pieces.retain_in(range, stays).during("remove compacted rows")
     }
+}
+
+/// Only a snapshot brings packed values.
+fn malformed(id: RowId) -> Error {
+    let what = format!("revision {}.{} has a malformed value", id.main, id.sub);
+    Error::Image { what }
 }
 
 /// Removes the rows of one ascending run from `meta` or `values`, and passes those between them to `kept`.
