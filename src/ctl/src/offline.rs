@@ -131,8 +131,7 @@ impl ToEtcd {
             "member {} of cluster {}, at revision {}",
             written.member, written.cluster, written.revision
         ));
-        // A quarter more, for new revisions and for the pages that etcd's commits copy.
-        let quota = (written.database_bytes + written.database_bytes / 4).next_multiple_of(1 << 20);
+        let quota = convert::room::with_headroom(written.database_bytes);
         let need = format!(
             "etcd's database has {} bytes, so etcd needs --quota-backend-bytes={quota} or more",
             written.database_bytes

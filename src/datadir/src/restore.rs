@@ -11,6 +11,7 @@
 //! The members that are restored from one source with the same `--initial-cluster` have the same first state, as if
 //! each had received it from a leader. The last step is a rename, so a failure leaves no half-made data directory.
 //!
+//! * [`source`] — data that are checked, and their copy into a store;
 //! * [`database`] — reads etcd's database file, which is also its snapshot; [`checksums`] — what members compare of it;
 //! * [`etcd_member`] — reads a stopped etcd member; [`v2_store`] — its v2 store;
 //! * [`quorate_member`] — reads a stopped member of Quorate;
@@ -22,6 +23,7 @@ mod database;
 mod etcd_member;
 mod inherit;
 mod quorate_member;
+mod source;
 mod stream;
 mod v2_store;
 
@@ -31,12 +33,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use quorate_etcdfile::snapshot;
-use quorate_history::etcd::Content;
 use quorate_raft::snapshot::founding_membership;
 use quorate_store::backend::Applied;
 use quorate_store::backend::Format;
-use quorate_store::tables::v2::Tree;
+use quorate_store::backend::disk::{FileLocation, Location};
 use quorate_store::{Applier, HashKv, Received, Restorer, Store, SystemTables};
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId, url};
@@ -46,12 +46,11 @@ use crate::dir::RESTORING;
 use crate::initial_cluster::{self, InitialCluster};
 use crate::owner::{self, Owner};
 use crate::scratch::Scratch;
-use crate::survey::Survey;
 use crate::{DataDir, History, InitialMembers, Record, export, offline};
 
 pub(crate) use self::checksums::KeyChecksums;
 use self::database::Database;
-use self::etcd_member::EtcdMember;
+pub(crate) use self::source::{NewStore, Source};
 pub use self::stream::{StreamInput, StreamPosition};
 
 /// The position of raft's first entry, which names the founders.
@@ -206,7 +205,15 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     }
     let founders = founders(settings, &source.mark)?;
     let restored = create_member(&founders, destination, |file, cluster| {
-        source.fill(file, cluster, FIRST_ENTRY)
+        let options = quorate_store::Options::default();
+        let new = source.fill(Box::new(FileLocation::new(file)), options, cluster, FIRST_ENTRY)?;
+        let filled = Filled {
+            revision: new.store.revision().0,
+            v2_index: new.v2_index,
+            fingerprint: export::fingerprint(&new.store)?.wrapping_add(new.v2_index_in_snapshot),
+        };
+        new.close()?;
+        Ok(filled)
     })?;
     Ok(Restored { warnings, ..restored })
 }
@@ -216,7 +223,8 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
 pub fn hash_of(file: &Path, revision: i64) -> anyhow::Result<HashKv> {
     let mut database = Database::open(file)?;
     let scratch = Scratch::new(&std::env::temp_dir().join(format!("quorate-hash-{}", std::process::id())))?;
-    let (store, mut applier) = open(&scratch.path().join("store.redb"))?;
+    let location = FileLocation::new(&scratch.path().join("store.redb"));
+    let (store, mut applier) = open_new(Box::new(location), quorate_store::Options::default())?;
     let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
     database.copy(&mut restorer)?;
     let system_tables = std::mem::take(&mut database.system_tables);
@@ -270,147 +278,17 @@ impl Destination {
     }
 }
 
-/// Checked data, not yet copied.
-pub(crate) struct Source {
-    path: PathBuf,
-    database: Database,
-    etcd: Option<EtcdMember>,
-    /// The keys of the v2 API, if `etcd` does not have them.
-    v2: Option<Tree>,
-    /// Removed with the source.
-    scratch: Option<Scratch>,
-    /// Goes into the id of the new cluster, so that members with different data refuse each other. Empty: each snapshot
-    /// gives the same id, as in etcd.
-    mark: String,
-}
-
-impl Source {
-    fn of_snapshot(file: &Path, skip_hash_check: bool, bump_revision: u64) -> anyhow::Result<Self> {
-        if !skip_hash_check {
-            snapshot::check_hash(file)?;
-        }
-        let mut database = Database::open(file)?;
-        database.read_v2()?;
-        if bump_revision > 0 {
-            database.bump(bump_revision)?;
-        }
-        Ok(Self {
-            path: file.to_owned(),
-            database,
-            etcd: None,
-            v2: None,
-            scratch: None,
-            mark: String::new(),
-        })
-    }
-
-    /// `target`: where the new data directory will be.
-    fn of_member(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::Result<Self> {
-        if DataDir::is_initialized(data_dir) {
-            return quorate_member::open(data_dir, wal_dir, target);
-        }
-        Self::of_etcd(data_dir, wal_dir)
-    }
-
-    pub(crate) fn of_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<Self> {
-        let (database, etcd) = EtcdMember::open(data_dir, wal_dir)?;
-        let (index, term) = etcd.last();
-        Ok(Self {
-            path: etcd.database_path().to_owned(),
-            database,
-            v2: etcd.keys()?,
-            etcd: Some(etcd),
-            scratch: None,
-            mark: format!("/{term}/{index}"),
-        })
-    }
-
-    /// What members compare: the state of the files, the checksums of users and leases, and those of the keys.
-    pub(crate) fn survey(&mut self) -> anyhow::Result<(Survey, Content, KeyChecksums)> {
-        let etcd = self.etcd.as_ref().context("the source is no member of etcd")?;
-        let keys = std::mem::take(&mut self.database.checksums);
-        Ok((
-            etcd.survey(&self.database)?,
-            etcd.table_checksums(&self.database)?,
-            keys,
-        ))
-    }
-
-    pub(crate) fn warnings(&self) -> &[String] {
-        self.etcd.as_ref().map_or(&[], |etcd| &etcd.warnings)
-    }
-
-    /// An estimate of the space that [`Source::fill`] takes.
-    pub(crate) fn bytes_needed(&self) -> u64 {
-        /// Pages are not full, and each row has an entry in a second table.
-        const ROW_OVERHEAD: u64 = 64;
-        let store = (self.database.row_bytes + ROW_OVERHEAD * self.database.rows) * 3 / 2;
-        let is_copied = self.etcd.as_ref().is_some_and(|etcd| etcd.has_writes);
-        if is_copied { 2 * store } else { store }
-    }
-
-    /// Writes the store of a new member to `file`. Its log continues after `first`, or a little later.
-    pub(crate) fn fill(self, file: &Path, cluster: ClusterInit, first: Applied) -> anyhow::Result<Filled> {
-        let Self {
-            path,
-            mut database,
-            etcd,
-            v2,
-            scratch: _scratch,
-            mark: _,
-        } = self;
-        let mut system_tables = std::mem::take(&mut database.system_tables);
-        // Snapshots that differ only in their v2 keys have the same fingerprint. For a member, `mark` covers them.
-        let index_in_snapshot = system_tables.v2.as_ref().map_or(0, Tree::index);
-        system_tables.v2 = v2.or(system_tables.v2);
-        let v2_index = system_tables.v2.as_ref().map(Tree::index);
-        let fill = |file: &Path| -> anyhow::Result<(Store, Applier)> {
-            let (store, mut applier) = open(file)?;
-            let mut restorer = store.begin_restore(first, database.revision, database.compacted)?;
-            database
-                .copy(&mut restorer)
-                .with_context(|| format!("copy the data of {}", path.display()))?;
-            applier.install(finish(restorer, cluster, system_tables)?)?;
-            Ok((store, applier))
-        };
-        let (store, applier) = match etcd.as_ref().filter(|etcd| etcd.has_writes && !database.is_v3_left_out) {
-            None => fill(file)?,
-            // A member starts only if its log has all entries that its store has applied, or if the store was received
-            // whole. So the requests are applied to another store, which the new one then receives.
-            Some(etcd) => {
-                let scratch = Scratch::new(&file.with_file_name("before"))?;
-                let (other, mut applier) = fill(&scratch.path().join("store.redb"))?;
-                etcd.apply(&other, &mut applier, first)?;
-                let (store, mut applier) = open(file)?;
-                export::copy_store(&other, &store, &mut applier)?;
-                (store, applier)
-            }
-        };
-        let filled = Filled {
-            revision: store.revision().0,
-            v2_index,
-            fingerprint: export::fingerprint(&store)?.wrapping_add(index_in_snapshot),
-        };
-        applier.close()?;
-        Ok(filled)
-    }
-}
-
 /// The closed store of a new member.
-pub(crate) struct Filled {
-    pub revision: i64,
+struct Filled {
+    revision: i64,
     v2_index: Option<u64>,
     /// Members with different ones refuse each other.
     fingerprint: u64,
 }
 
-fn open(file: &Path) -> anyhow::Result<(Store, Applier)> {
-    open_new(file, quorate_store::Options::default())
-}
-
 /// In the newest format, because data that fitted into their quota may take several times as much in format 1.
-fn open_new(file: &Path, options: quorate_store::Options) -> anyhow::Result<(Store, Applier)> {
-    let (store, applier) = Store::open(file, options, Box::new(()))?;
+fn open_new(location: Box<dyn Location>, options: quorate_store::Options) -> anyhow::Result<(Store, Applier)> {
+    let (store, applier) = Store::open_in(location, options, Box::new(()))?;
     store.set_format(Format::Pieces);
     Ok((store, applier))
 }
@@ -466,8 +344,7 @@ fn write_member(
         incarnations: Vec::new(),
     };
     let filled = fill(&created.store(), cluster)?;
-    created.count_boot(false)?;
-    created.write_record(&Record {
+    created.complete(&Record {
         cluster: ClusterId(founders.cluster_id),
         member: founders.member_id(),
         incarnation: rand::random(),

@@ -9,8 +9,8 @@ use prost::Message;
 use quorate_etcdfile::schema;
 use quorate_history::etcd::Content;
 use quorate_store::RestoredLease;
+use quorate_store::backend::Row;
 use quorate_types::proto::authpb::{Role, User};
-use quorate_types::proto::mvccpb::KeyValue;
 
 /// The checksum of the existing keys at each revision of a database. Unlike etcd's own hash, it leaves old versions out,
 /// because members stop at different points of a compaction.
@@ -40,23 +40,24 @@ pub struct KeySummer {
 }
 
 impl KeySummer {
-    pub fn new(compacted: i64, newest: i64) -> Self {
+    pub fn new(compacted: i64) -> Self {
         let by_revision = vec![(compacted, 0)];
         Self {
-            checksums: KeyChecksums { by_revision, newest },
+            checksums: KeyChecksums { by_revision, newest: 0 },
             sum: 0,
             parts: HashMap::new(),
             hasher: RandomState::new(),
         }
     }
 
-    pub fn add(&mut self, revision: i64, pair: &KeyValue, is_tombstone: bool) {
-        let name = self.hasher.hash_one(&pair.key);
+    pub fn add(&mut self, row: &Row) {
+        let revision = row.id.main;
+        let name = self.hasher.hash_one(&row.key);
         let replaced = self.parts.remove(&name).unwrap_or(0);
         self.sum = self.sum.wrapping_sub(replaced);
-        if !is_tombstone {
-            let numbers = [revision, pair.create_revision, pair.version, pair.lease].map(i64::to_be_bytes);
-            let part = checksum(&[&pair.key, numbers.as_flattened(), &pair.value]);
+        if !row.tombstone {
+            let numbers = [revision, row.create, row.version, row.lease].map(i64::to_be_bytes);
+            let part = checksum(&[&row.key, numbers.as_flattened(), &row.value]);
             self.parts.insert(name, part);
             self.sum = self.sum.wrapping_add(part);
         }
@@ -66,7 +67,9 @@ impl KeySummer {
         }
     }
 
-    pub fn finish(mut self) -> KeyChecksums {
+    /// `newest`: the revision of the database.
+    pub fn finish(mut self, newest: i64) -> KeyChecksums {
+        self.checksums.newest = newest;
         self.checksums.by_revision.shrink_to_fit();
         self.checksums
     }
@@ -113,20 +116,25 @@ fn checksum(fields: &[&[u8]]) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use quorate_store::backend::RowId;
+
     use super::*;
 
     /// Each row is a revision, a key and a value. An empty value is a tombstone.
     fn checksums(compacted: i64, rows: &[(i64, &'static str, &'static str)]) -> [Option<u32>; 4] {
-        let mut summer = KeySummer::new(compacted, 6);
-        for &(revision, key, value) in rows {
-            let pair = KeyValue {
+        let mut summer = KeySummer::new(compacted);
+        for &(main, key, value) in rows {
+            summer.add(&Row {
+                id: RowId { main, sub: 0 },
                 key: key.into(),
+                create: 0,
+                version: 0,
+                lease: 0,
+                tombstone: value.is_empty(),
                 value: value.into(),
-                ..KeyValue::default()
-            };
-            summer.add(revision, &pair, value.is_empty());
+            });
         }
-        let checksums = summer.finish();
+        let checksums = summer.finish(6);
         [4, 5, 6, 7].map(|revision| checksums.at(revision))
     }
 

@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcdfile::reader::Error as FileError;
-use quorate_etcdfile::{Reader, schema};
+use quorate_etcdfile::scan::Scanner;
+use quorate_etcdfile::{Access, schema};
 use quorate_store::backend::{Row, RowId};
 use quorate_store::tables::auth::v2::ENABLED;
-use quorate_store::{RestoredLease, Restorer, SystemTables};
+use quorate_store::{Forecast, RestoredLease, Restorer, SystemTables};
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::mvccpb::KeyValue;
 use quorate_types::proto::quorate::{Ancestry, Table, TableRecord};
@@ -27,7 +29,7 @@ pub fn switch_auth_off(tables: &mut SystemTables) {
 
 /// A checked file, and what must be known before its keys are read.
 pub struct Database {
-    file: Reader,
+    file: Scanner,
     pub revision: i64,
     pub compacted: i64,
     /// The last raft entry that it includes; 0 if it does not say.
@@ -37,8 +39,10 @@ pub struct Database {
     pub row_bytes: u64,
     pub system_tables: SystemTables,
     pub cluster: OldCluster,
-    /// Empty until [`Database::check_rows`].
+    /// Empty for a snapshot.
     pub checksums: KeyChecksums,
+    /// An upper bound for the rows. `None` for a snapshot.
+    pub forecast: Option<Forecast>,
     /// Whether the keys of the v3 API are left out.
     pub is_v3_left_out: bool,
 }
@@ -83,9 +87,42 @@ impl OldCluster {
 }
 
 impl Database {
+    /// Opens a snapshot.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
-        let file = Reader::open(path)?;
-        let mut visited = file.visited();
+        let (database, _) = Self::read(Scanner::open(path, Access::Stopped)?, &mut |_, _, _| Ok(()))?;
+        Ok(database)
+    }
+
+    /// Also looks for records that contradict themselves, because a member's database has no checksums. The same pass
+    /// computes those that members compare.
+    pub fn open_of_member(path: &Path, access: Access) -> anyhow::Result<Self> {
+        let mut summer = None;
+        let mut forecast = Forecast::at_most();
+        let mut check = |compacted, key: &[u8], value: &[u8]| {
+            if let Some(row) = checked_row(key, value)? {
+                summer.get_or_insert_with(|| KeySummer::new(compacted)).add(&row);
+                forecast.add(&row);
+            }
+            Ok(())
+        };
+        let (mut database, buckets) = Self::read(Scanner::open(path, access)?, &mut check)?;
+        if let Some(name) = &database.cluster.corrupt {
+            anyhow::bail!("the record {name} is corrupt");
+        }
+        // etcd's backup of v2 data has only the bucket `meta`.
+        anyhow::ensure!(
+            buckets == [b"meta"] || buckets.iter().any(|name| name == schema::KEY.as_bytes()),
+            "it has no bucket of keys"
+        );
+        let summer = summer.unwrap_or_else(|| KeySummer::new(database.compacted));
+        database.checksums = summer.finish(database.revision);
+        database.forecast = Some(forecast);
+        Ok(database)
+    }
+
+    /// Calls `each_row` with the compacted revision, and with the key and the value of a row. Returns the names of the
+    /// buckets too.
+    fn read(file: Scanner, each_row: EachRow<'_>) -> anyhow::Result<(Self, Vec<Vec<u8>>)> {
         let mut revision = 1;
         let mut compacted = -1;
         let mut applied = 0;
@@ -93,52 +130,47 @@ impl Database {
         let mut row_bytes = 0;
         let mut system_tables = SystemTables::default();
         let mut cluster = OldCluster::default();
-        for bucket in file.buckets(&mut visited)? {
-            let is_auth = schema::AUTH.iter().any(|name| name.as_bytes() == bucket.name);
-            file.entries(&bucket, &mut visited, &mut |key, value| {
-                match (&*bucket.name, key) {
-                    (b"key", key) => {
-                        revision = revision.max(schema::parse_revision(key)?.0);
-                        rows += 1;
-                        row_bytes += value.len() as u64;
-                    }
-                    (b"meta", b"finishedCompactRev" | b"scheduledCompactRev") => {
-                        compacted = compacted.max(schema::parse_revision(value)?.0);
-                    }
-                    (b"meta", b"consistent_index") => {
-                        applied = value.first_chunk().map_or(0, |index| u64::from_be_bytes(*index));
-                    }
-                    (b"meta", schema::ANCESTRY) => {
-                        let ancestry =
-                            Ancestry::decode(value).map_err(|error| FileError::CorruptDatabase(error.to_string()))?;
-                        system_tables.ancestors = ancestry.ancestors;
-                    }
-                    (b"lease", _) => {
-                        let lease = schema::Lease::decode(value)
-                            .map_err(|error| FileError::CorruptDatabase(error.to_string()))?;
-                        system_tables.leases.push(RestoredLease {
-                            id: lease.id,
-                            ttl_secs: lease.ttl_secs,
-                            remaining_secs: lease.remaining_secs,
-                        });
-                    }
-                    _ if is_auth => {
-                        let [bucket, key, value] = [&bucket.name, key, value].map(Bytes::copy_from_slice);
-                        system_tables.auth.push((bucket, key, value));
-                    }
-                    (name, _) => {
-                        if cluster.read(name, key, value).is_none() {
-                            cluster
-                                .corrupt
-                                .get_or_insert_with(|| format!("{}/{}", name.escape_ascii(), key.escape_ascii()));
-                        }
+        let corrupt = |error: prost::DecodeError| FileError::CorruptDatabase(error.to_string());
+        let buckets = file.all(&mut |bucket, key, value| {
+            match (bucket, key) {
+                (b"key", key) => {
+                    revision = revision.max(schema::parse_revision(key)?.0);
+                    rows += 1;
+                    row_bytes += value.len() as u64;
+                    each_row(compacted, key, value)?;
+                }
+                (b"meta", b"finishedCompactRev" | b"scheduledCompactRev") => {
+                    compacted = compacted.max(schema::parse_revision(value)?.0);
+                }
+                (b"meta", b"consistent_index") => {
+                    applied = value.first_chunk().map_or(0, |index| u64::from_be_bytes(*index));
+                }
+                (b"meta", schema::ANCESTRY) => {
+                    system_tables.ancestors = Ancestry::decode(value).map_err(corrupt)?.ancestors;
+                }
+                (b"lease", _) => {
+                    let lease = schema::Lease::decode(value).map_err(corrupt)?;
+                    system_tables.leases.push(RestoredLease {
+                        id: lease.id,
+                        ttl_secs: lease.ttl_secs,
+                        remaining_secs: lease.remaining_secs,
+                    });
+                }
+                _ if schema::AUTH.iter().any(|name| name.as_bytes() == bucket) => {
+                    let [bucket, key, value] = [bucket, key, value].map(Bytes::copy_from_slice);
+                    system_tables.auth.push((bucket, key, value));
+                }
+                (name, _) => {
+                    if cluster.read(name, key, value).is_none() {
+                        cluster
+                            .corrupt
+                            .get_or_insert_with(|| format!("{}/{}", name.escape_ascii(), key.escape_ascii()));
                     }
                 }
-                Ok::<_, FileError>(())
-            })?;
-        }
-        file.check_free_pages(visited)?;
-        Ok(Self {
+            }
+            anyhow::Ok(())
+        })?;
+        let database = Self {
             file,
             revision: revision.max(compacted),
             compacted,
@@ -148,64 +180,23 @@ impl Database {
             system_tables,
             cluster,
             checksums: KeyChecksums::default(),
+            forecast: None,
             is_v3_left_out: false,
-        })
+        };
+        Ok((database, buckets))
     }
 
-    /// Looks for records that contradict themselves, because a member's database has no checksums. The same pass
-    /// computes those that members compare.
-    pub fn check_rows(mut self) -> anyhow::Result<Self> {
-        let mut summer = KeySummer::new(self.compacted, self.revision);
-        self.check_rows_into(&mut summer)?;
-        self.checksums = summer.finish();
-        Ok(self)
-    }
-
-    fn check_rows_into(&self, summer: &mut KeySummer) -> anyhow::Result<()> {
-        if let Some(name) = &self.cluster.corrupt {
-            anyhow::bail!("the record {name} is corrupt");
-        }
-        let mut visited = self.file.visited();
-        let buckets = self.file.buckets(&mut visited)?;
-        // etcd's backup of v2 data has only this bucket.
-        if matches!(&buckets[..], [only] if only.name == b"meta") {
-            return Ok(());
-        }
-        let keys = buckets.into_iter().find(|bucket| bucket.name == schema::KEY.as_bytes());
-        self.file.entries(
-            &keys.context("it has no bucket of keys")?,
-            &mut visited,
-            &mut |key, value| {
-                let (main, _, tombstone) = schema::parse_revision(key)?;
-                let fits = |pair: &KeyValue| {
-                    if pair.key.is_empty() {
-                        value.is_empty()
-                    } else {
-                        tombstone || pair.mod_revision == main
-                    }
-                };
-                let pair = KeyValue::decode(value).ok().filter(fits);
-                let pair = pair.with_context(|| format!("the row of revision {main} is corrupt"))?;
-                if !pair.key.is_empty() {
-                    summer.add(main, &pair, tombstone);
-                }
-                Ok(())
-            },
-        )
+    /// See [`Scanner::rested`].
+    pub fn rested(&self) -> Duration {
+        self.file.rested()
     }
 
     /// Reads the v2 data that a snapshot of Quorate has into [`Database::system_tables`].
     pub fn read_v2(&mut self) -> anyhow::Result<()> {
         let mut keys = Table::default();
         let mut users = Table::default();
-        let mut visited = self.file.visited();
-        for bucket in self.file.buckets(&mut visited)? {
-            let table = match std::str::from_utf8(&bucket.name) {
-                Ok(schema::V2_KEYS) => &mut keys,
-                Ok(schema::V2_USERS) => &mut users,
-                _ => continue,
-            };
-            self.file.entries(&bucket, &mut visited, &mut |_, value| {
+        for (bucket, table) in [(schema::V2_KEYS, &mut keys), (schema::V2_USERS, &mut users)] {
+            self.file.bucket(bucket, &mut |_, value| {
                 table.records.push(TableRecord::decode(value)?);
                 anyhow::Ok(())
             })?;
@@ -238,34 +229,54 @@ impl Database {
 
     /// Copies all versions of all keys.
     pub fn copy(&self, restorer: &mut Restorer) -> anyhow::Result<()> {
+        self.each_row(&mut |row| Ok(restorer.version(row)?))
+    }
+
+    pub fn each_row(&self, each: &mut dyn FnMut(&Row) -> anyhow::Result<()>) -> anyhow::Result<()> {
         if self.is_v3_left_out {
             return Ok(());
         }
-        let mut visited = self.file.visited();
-        for bucket in self.file.buckets(&mut visited)? {
-            if bucket.name != schema::KEY.as_bytes() {
-                continue;
-            }
-            self.file.entries(&bucket, &mut visited, &mut |key, value| {
-                let (main, sub, tombstone) = schema::parse_revision(key)?;
-                let pair = KeyValue::decode(Bytes::copy_from_slice(value))?;
-                // An earlier restore with --bump-revision leaves a row without a key.
-                if pair.key.is_empty() {
-                    return Ok(());
-                }
-                let row = Row {
-                    id: RowId { main, sub },
-                    key: pair.key,
-                    create: if tombstone { main } else { pair.create_revision },
-                    version: pair.version,
-                    lease: pair.lease,
-                    tombstone,
-                    value: pair.value,
-                };
-                restorer.version(&row)?;
-                Ok::<_, anyhow::Error>(())
-            })?;
-        }
-        Ok(())
+        self.file.bucket(schema::KEY, &mut |key, value| {
+            let (id, tombstone) = row_id(key)?;
+            let pair = KeyValue::decode(Bytes::copy_from_slice(value))?;
+            // A running etcd has appended later rows since the first pass.
+            let row = row_of(id, tombstone, pair).filter(|_| id.main <= self.revision);
+            row.map_or(Ok(()), |row| each(&row))
+        })
     }
+}
+
+type EachRow<'a> = &'a mut dyn FnMut(i64, &[u8], &[u8]) -> anyhow::Result<()>;
+
+/// Also returns whether the row is a tombstone.
+fn row_id(key: &[u8]) -> Result<(RowId, bool), FileError> {
+    let (main, sub, tombstone) = schema::parse_revision(key)?;
+    Ok((RowId { main, sub }, tombstone))
+}
+
+fn checked_row(key: &[u8], value: &[u8]) -> anyhow::Result<Option<Row>> {
+    let (id, tombstone) = row_id(key)?;
+    let fits = |pair: &KeyValue| {
+        if pair.key.is_empty() {
+            value.is_empty()
+        } else {
+            tombstone || pair.mod_revision == id.main
+        }
+    };
+    let pair = KeyValue::decode(Bytes::copy_from_slice(value)).ok().filter(fits);
+    let pair = pair.with_context(|| format!("the row of revision {} is corrupt", id.main))?;
+    Ok(row_of(id, tombstone, pair))
+}
+
+/// `None` for the row without a key that a restore with `--bump-revision` leaves.
+fn row_of(id: RowId, tombstone: bool, pair: KeyValue) -> Option<Row> {
+    (!pair.key.is_empty()).then_some(Row {
+        id,
+        key: pair.key,
+        create: if tombstone { id.main } else { pair.create_revision },
+        version: pair.version,
+        lease: pair.lease,
+        tombstone,
+        value: pair.value,
+    })
 }

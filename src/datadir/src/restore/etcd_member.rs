@@ -22,7 +22,7 @@ use anyhow::{Context, Result, ensure};
 use prost::Message;
 use quorate_etcdfile::schema::StoredMember;
 use quorate_etcdfile::wal::Log;
-use quorate_etcdfile::{raft, v3};
+use quorate_etcdfile::{Access, raft, v3};
 use quorate_history::etcd::Content;
 use quorate_store::backend::Applied;
 use quorate_store::tables::v2::Tree;
@@ -52,6 +52,8 @@ pub struct EtcdMember {
     /// The same for grants and revocations of leases, and for changes of users.
     changes_leases: bool,
     changes_users: bool,
+    /// The size of the entries that the database lacks.
+    pub tail_bytes: u64,
     /// Warnings for the user about the result.
     pub warnings: Vec<String>,
     /// One more, unless the other members' logs are compared with this one.
@@ -72,10 +74,12 @@ fn checksum(database: &Database) -> u32 {
 
 impl EtcdMember {
     /// The returned database has the users and roles as of the end of the log.
-    pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(Database, Self)> {
-        let mut files = Files::find(data_dir, wal_dir)?;
+    pub fn open(data_dir: &Path, wal_dir: Option<&Path>, access: Access) -> Result<(Database, Self)> {
+        let mut files = Files::find(data_dir, wal_dir, access)?;
+        // First, because a running etcd would meanwhile append much, or record a snapshot that the database lacks.
+        let log = files.open_log();
         let database = files.open_database()?;
-        let log = files.open_log().map_err(|error| files.without_log(&error))?;
+        let log = log.map_err(|error| files.without_log(&error))?;
         let mut database = files.newest_database(database, &log)?;
         let keys = replay_v2(&files, &log, &database).map_err(|error| files.without_log(&error))?;
         let minor = keys.minor_version().unwrap_or(0).max(database.cluster.minor_version);
@@ -92,11 +96,18 @@ impl EtcdMember {
             has_writes: false,
             changes_leases: false,
             changes_users: false,
+            tail_bytes: 0,
             warnings: Vec::new(),
             undecided_entries: None,
         };
-        etcd.check_end(&database, is_backup)
-            .map_err(|error| etcd.files.without_log(&error))?;
+        // The log of a running member has no end.
+        if access == Access::Stopped {
+            etcd.check_end(&database, is_backup)
+                .map_err(|error| etcd.files.without_log(&error))?;
+        }
+        for entry in etcd.log.entries(etcd.applied)? {
+            etcd.tail_bytes += entry?.data.len() as u64;
+        }
         let mut has_writes = false;
         let mut changes_leases = false;
         let checks = etcd.replay_v3(|_, _, write| {

@@ -72,7 +72,7 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::R
         database,
         etcd: None,
         v2: (tree.index() > 0).then_some(tree),
-        scratch: Some(scratch),
+        _scratch: Some(scratch),
         mark: format!("/{}/{}", last.term, last.index),
     })
 }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use quorate_etcdfile::Access;
 use quorate_etcdfile::v2::RaftSnapshot;
 use quorate_etcdfile::wal::Log;
 
@@ -14,13 +15,14 @@ pub struct Files {
     pub database: PathBuf,
     snapshots: PathBuf,
     log: PathBuf,
-    /// Keeps etcd from starting during the import.
+    pub access: Access,
+    /// Keeps a stopped etcd from starting during the import.
     _lock: File,
 }
 
 impl Files {
-    /// Refuses a directory that is not etcd's, or that etcd is using.
-    pub fn find(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self> {
+    /// Refuses a directory that is not etcd's, or that etcd is using although it should be stopped.
+    pub fn find(data_dir: &Path, wal_dir: Option<&Path>, access: Access) -> Result<Self> {
         let snapshots = data_dir.join("member/snap");
         let database = snapshots.join("db");
         let log = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
@@ -32,14 +34,17 @@ impl Files {
             ),
             _ => anyhow!("open {}: {error}", database.display()),
         })?;
-        match lock.try_lock_shared() {
-            Err(TryLockError::WouldBlock) => bail!("an etcd is running with {}: stop it first", data_dir.display()),
-            locked => locked.with_context(|| format!("lock {}", database.display()))?,
+        if access == Access::Stopped {
+            match lock.try_lock_shared() {
+                Err(TryLockError::WouldBlock) => bail!("an etcd is running with {}: stop it first", data_dir.display()),
+                locked => locked.with_context(|| format!("lock {}", database.display()))?,
+            }
         }
         Ok(Self {
             database,
             snapshots,
             log,
+            access,
             _lock: lock,
         })
     }
@@ -50,11 +55,11 @@ impl Files {
             self.log.exists(),
             "{path} does not exist: give --wal-dir if etcd kept its log elsewhere"
         );
-        Ok(Log::open(&self.log)?)
+        Ok(Log::open_with(&self.log, self.access)?)
     }
 
     pub fn open_database(&self) -> Result<Database> {
-        let opened = Database::open(&self.database).and_then(Database::check_rows);
+        let opened = Database::open_of_member(&self.database, self.access);
         opened.map_err(|error| without_database(&self.database, &error))
     }
 
