@@ -421,6 +421,13 @@ impl DataDir {
         self.paths.write_identity(record)
     }
 
+    /// Completes a directory that a restore or a conversion has filled, so that only Quorate starts on it.
+    pub(crate) fn complete(&self, record: &Record) -> Result<(), Error> {
+        self.count_boot(false)?;
+        self.keep_etcd_out()?;
+        self.write_record(record)
+    }
+
     /// Puts a directory in the place of etcd's database. Otherwise an etcd that is started here by mistake, and finds no
     /// log, would found an empty cluster. Unlike a file, a directory also fails the scripts that copy the database as a
     /// backup. Installers take the path for the sign of a member that has joined.

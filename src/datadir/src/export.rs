@@ -34,7 +34,17 @@ pub type Sink<'a> = &'a mut dyn FnMut(Part) -> ControlFlow<()>;
 
 /// Writes the file in pieces. Ends early when the sink wants no more.
 pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
-    write_with(store, V2::Included, |_| (), sink)
+    write_with(store, V2::Included, suit_every_etcd, sink)
+}
+
+/// Leaves out what one of etcd 3.4 to 3.7 would refuse or misread.
+fn suit_every_etcd(tables: &mut Tables) {
+    // etcd refuses a newer version than its own, also at an upgrade long after the restore.
+    tables.storage_version = None;
+    // Without the gate `LeaseCheckpoint`, etcd never clears a remaining time, and grants only that at each renewal.
+    for lease in &mut tables.leases {
+        lease.remaining_secs = 0;
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,8 +117,8 @@ pub(crate) fn copy_store(from: &Store, to: &Store, applier: &mut Applier) -> Res
     Ok(())
 }
 
-/// Writes the file to a disk, without the hash that follows it in a response. Blocks.
-pub fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()> {
+/// Writes the file to a disk, without the hash that follows it in a response. Only Quorate may read it. Blocks.
+pub(crate) fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()> {
     write_file(store, V2::Included, |_| (), out)
 }
 
@@ -118,7 +128,23 @@ pub(crate) fn write_for_etcd(
     adjust: impl FnOnce(&mut Tables),
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
+    let adjust = |tables: &mut Tables| {
+        suit_every_etcd(tables);
+        adjust(tables);
+    };
     write_file(store, V2::LeftOut, adjust, out)
+}
+
+/// The size of the file that [`write_for_etcd`] writes. Reads no values. Blocks.
+pub(crate) fn bytes_for_etcd(store: &Store) -> Result<u64, Error> {
+    let mut bytes = 0;
+    write_with(store, V2::LeftOut, suit_every_etcd, &mut |part| {
+        if let Part::Size(size) = part {
+            bytes = size;
+        }
+        ControlFlow::Break(())
+    })?;
+    Ok(bytes)
 }
 
 fn write_file(store: &Store, v2: V2, adjust: impl FnOnce(&mut Tables), out: &mut impl Write) -> anyhow::Result<()> {
