@@ -18,15 +18,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use http::StatusCode;
 use quorate_datadir::History;
-use quorate_datadir::convert::{EtcdDirectory, Plan};
+use quorate_datadir::convert::room::{Demand, Limits, Room};
+use quorate_datadir::convert::{EtcdDirectory, Plan, Resources};
 use quorate_datadir::survey::{ListedMember, Survey};
 use quorate_history::etcd::Content;
+use quorate_runtime::memory_plan;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId, Url};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use self::verdict::{Contact, Verdict};
+use self::verdict::{Contact, Contacts, Verdict};
 use super::Sources;
 use super::peers::{Failure, Membership, Peers};
 use super::startup_status::{Stage, StartupStatus};
@@ -34,6 +36,8 @@ use quorate_config::Config;
 
 /// On the peer port.
 pub const PATH: &str = "/conversion";
+/// On the peer port. A rehearsal of the way back asks its member there.
+pub const WAY_BACK_PATH: &str = "/conversion/back";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +50,7 @@ pub enum Status {
     /// It has not read its data directory yet.
     Starting,
     /// It keeps etcd from starting, and has changed nothing.
-    Waiting(Waiting),
+    Waiting(Box<Waiting>),
     Switched(Switched),
     /// Its data did not come from a conversion.
     Unrelated,
@@ -58,8 +62,13 @@ pub struct Waiting {
     pub name: String,
     /// `--convert-without`
     pub without: Vec<String>,
-    /// Release 0.4.0 sends none.
+    /// Release 0.4.0 sends neither this field nor the next ones.
     pub content: Option<Content>,
+    pub room: Option<Room>,
+    /// Set once it has converted its data.
+    pub demand: Option<Demand>,
+    /// The members whose Quorate has responded to its last request.
+    pub reaches: Option<BTreeSet<u64>>,
 }
 
 impl Waiting {
@@ -86,9 +95,47 @@ pub struct Switched {
     pub serves: bool,
 }
 
+/// What the settings and the memory limit give to a conversion.
+pub fn resources(config: &Config, plan: &memory_plan::Plan) -> Resources {
+    let mut store = quorate_store::Options {
+        state_bytes: plan.state,
+        value_cache_bytes: plan.values,
+        // The member finishes a compaction when it serves.
+        background_compaction: false,
+        ..Default::default()
+    };
+    store.backend.cache_bytes = store.backend.cache_bytes.min(plan.state / 8);
+    store.backend.pending_bytes_max = plan.pending;
+    // The member allocates it when it starts.
+    store.backend.reserve_bytes = 0;
+    let limits = Limits {
+        quota: config.quota_backend.map(|quota| quota.0),
+        memory: plan.limit.bytes,
+        state: plan.state as u64,
+        v2_keys: plan.v2_keys as u64,
+    };
+    Resources { limits, store }
+}
+
+/// Refuses the settings with which a member on these files can't switch.
+pub fn check_settings(config: &Config, survey: &Survey) -> Result<()> {
+    let cluster = ClusterId(survey.cluster);
+    super::expect(config, cluster, || format!("etcd's data are of cluster {cluster}"))?;
+    if config.force_new_cluster {
+        verdict::check_force(survey, &config.convert_without)?;
+    }
+    Ok(())
+}
+
+/// Whether `--convert-without` names this member.
+pub fn is_left_out(without: &[String], member: &ListedMember) -> bool {
+    let id = MemberId(member.id).to_string();
+    without.iter().any(|gone| *gone == member.name || *gone == id)
+}
+
 /// Returns at once unless the data directory is etcd's. Otherwise it blocks until the directory is ours.
-pub fn run(config: &Config, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> Result<()> {
-    let opened = EtcdDirectory::open(&config.data_dir, config.wal_dir.as_deref());
+pub fn run(config: &Config, resources: Resources, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> Result<()> {
+    let opened = EtcdDirectory::open(&config.data_dir, config.wal_dir.as_deref(), resources);
     let Some(mut directory) = opened.context(UNCHANGED)? else {
         if !config.convert_without.is_empty() {
             warn!("--convert-without has no effect, because the data directory is not etcd's");
@@ -97,27 +144,32 @@ pub fn run(config: &Config, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> 
     };
     let survey = directory.survey().clone();
     let cluster = ClusterId(survey.cluster);
-    super::expect(config, cluster, || format!("etcd's data are of cluster {cluster}"))?;
+    check_settings(config, &survey).context(UNCHANGED)?;
+    let log = survey.state;
     let mut own = Waiting {
-        content: Some(directory.checksums([survey.state.revision])),
+        content: Some(directory.checksums([log.revision])),
         survey,
         name: config.name.clone(),
         without: config.convert_without.clone(),
+        room: Some(directory.room()),
+        demand: None,
+        reaches: Some(BTreeSet::new()),
     };
-    if config.force_new_cluster {
-        verdict::check_force(&own).context(UNCHANGED)?;
-    }
-    publish(Status::Waiting(own.clone()));
+    publish(Status::Waiting(Box::new(own.clone())));
     let starting = StartupStatus::starting(cluster, MemberId(own.survey.member));
     let mut members = known_members(&own.survey, config);
     let mut logged: Option<(Vec<String>, Instant)> = None;
     let plan = loop {
-        let contacts = contact(sources.peers, &members, own.survey.member);
-        let content = Some(directory.checksums(verdict::compared_revisions(&own, &contacts)));
-        if content != own.content {
-            own.content = content;
-            publish(Status::Waiting(own.clone()));
-        }
+        let others = Vec::from_iter(members.iter().filter(|member| member.id != own.survey.member));
+        let contacts = contact(sources.peers, &others);
+        let reached = contacts
+            .iter()
+            .filter(|(_, contact)| matches!(contact, Contact::Quorate(_)));
+        own.reaches = Some(reached.map(|(id, _)| *id).collect());
+        own.content = Some(directory.checksums(verdict::compared_revisions(&own, &contacts)));
+        own.room = Some(directory.room());
+        own.demand = directory.demand();
+        publish(Status::Waiting(Box::new(own.clone())));
         let newest = verdict::newest_members(&own, &contacts);
         let unknown = Vec::from_iter(newest.iter().filter(|member| !members.contains(member)).cloned());
         if !unknown.is_empty() {
@@ -140,12 +192,17 @@ pub fn run(config: &Config, sources: &Sources<'_>, publish: &dyn Fn(Status)) -> 
                 directory.convert(&plan.members).context(UNCHANGED)?;
             }
             Verdict::Wait(reasons) => {
+                // Otherwise the reasons would ask the operator to stop etcd on the others, which can't reach this member.
+                let outdated = outdated_url(config, sources.peers, &own, &contacts);
+                let reasons = outdated.map_or(reasons, |reason| vec![reason]);
                 if logged
                     .as_ref()
                     .is_none_or(|(last, at)| *last != reasons || at.elapsed() > LOG_INTERVAL)
                 {
                     warn!(
                         reasons = reasons.join("; "),
+                        "raft-term" = log.last_term,
+                        "raft-index" = log.last_index,
                         "waiting for the other members; etcd's data are unchanged, so etcd can be started on them again"
                     );
                     logged = Some((reasons.clone(), Instant::now()));
@@ -191,10 +248,51 @@ fn known_members(survey: &Survey, config: &Config) -> Vec<ListedMember> {
     survey.members.iter().cloned().chain(from_flags).collect()
 }
 
-/// Asks all other members at once.
-fn contact(peers: &dyn Peers, members: &[ListedMember], own: u64) -> BTreeMap<u64, Contact> {
-    let others = || members.iter().filter(|member| member.id != own);
-    let urls = BTreeSet::from_iter(others().flat_map(|member| &member.peer_urls));
+/// Why the others won't reach this member, while one of them still runs etcd. A member may be unable to reach itself
+/// through a NAT, so a failed request counts only if the flags name another URL or port too.
+fn outdated_url(config: &Config, peers: &dyn Peers, own: &Waiting, contacts: &Contacts) -> Option<String> {
+    let listed = own
+        .survey
+        .members
+        .iter()
+        .find(|member| member.id == own.survey.member)?;
+    let is_etcd_running = contacts.values().any(|contact| matches!(contact, Contact::RunsEtcd));
+    if !is_etcd_running || agrees_with_flags(config, listed) {
+        return None;
+    }
+    let is_itself = |contact: &Contact| match contact {
+        Contact::Quorate(Status::Waiting(found)) => found.survey == own.survey,
+        _ => false,
+    };
+    (!contact(peers, &[listed]).values().any(is_itself)).then(|| {
+        format!(
+            "the member list has the peer URL {} for this member, which does not lead to it: leave etcd running on the \
+             others, and {}",
+            listed.peer_urls.join(","),
+            update_advice(listed)
+        )
+    })
+}
+
+/// Whether the member advertises one of its listed peer URLs, and listens on its port.
+pub fn agrees_with_flags(config: &Config, own: &ListedMember) -> bool {
+    let mut urls = own.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
+    urls.any(|url| {
+        let listens = config.listen_peer_urls.iter().any(|listener| listener.port == url.port);
+        listens && config.initial_advertise_peer_urls.contains(&url)
+    })
+}
+
+pub fn update_advice(member: &ListedMember) -> String {
+    format!(
+        "correct it with `etcdctl member update {} --peer-urls=URL`",
+        MemberId(member.id)
+    )
+}
+
+/// Asks these members at once.
+fn contact(peers: &dyn Peers, members: &[&ListedMember]) -> Contacts {
+    let urls = BTreeSet::from_iter(members.iter().flat_map(|member| &member.peer_urls));
     let urls: Vec<Url> = urls.into_iter().filter_map(|url| Url::parse(url).ok()).collect();
     let mut contacts = BTreeMap::new();
     for (url, response) in peers.get(&urls, PATH, REQUEST_TIMEOUT) {
@@ -203,13 +301,13 @@ fn contact(peers: &dyn Peers, members: &[ListedMember], own: u64) -> BTreeMap<u6
             Err(Failure::Status(StatusCode::NOT_FOUND)) => Contact::RunsEtcd,
             Err(failure) => Contact::Unreachable(failure.with_causes()),
         };
-        let has_url = |member: &&ListedMember| {
+        let has_url = |member: &&&ListedMember| {
             member
                 .peer_urls
                 .iter()
                 .any(|known| Url::parse(known).is_ok_and(|known| known == url))
         };
-        for member in others().filter(has_url) {
+        for member in members.iter().filter(has_url) {
             // One of a member's URLs is enough.
             if matches!(contacts.get(&member.id), None | Some(Contact::Unreachable(_))) {
                 contacts.insert(member.id, contact.clone());

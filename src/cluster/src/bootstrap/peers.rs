@@ -56,7 +56,7 @@ pub enum Failure {
 
 impl Failure {
     /// The error with all its causes, in plain words.
-    pub(super) fn with_causes(self) -> String {
+    pub fn with_causes(self) -> String {
         format!("{:#}", anyhow::Error::new(self))
     }
 }

@@ -9,7 +9,6 @@ use quorate_etcdfile::wal::is_segment;
 use quorate_os::atomic_file;
 
 use super::swap::Swap;
-use super::{SPARE_BYTES, check_space};
 use crate::dir::entries;
 use crate::dir::small_file;
 use crate::offline::sync_dir;
@@ -47,7 +46,7 @@ pub fn stage(swap: &Swap, suffix: &str) -> Result<()> {
     let sizes = copies
         .iter()
         .map(|(from, _)| from.metadata().map_or(0, |file| file.len()));
-    check_space(swap.root(), sizes.sum::<u64>() + SPARE_BYTES)?;
+    swap.check_space(sizes.sum())?;
     for dir in [&snap, &wal] {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
         created.with_context(|| format!("create {}", dir.display()))?;

@@ -8,10 +8,11 @@ use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_etcdfile::wal::is_segment;
 use quorate_os::atomic_file;
 
+use super::room::{SPARE_BYTES, Space};
 use super::{layout, original};
 use crate::dir::{Paths, entries, is_log_file};
 use crate::offline::{rename, sync_dir};
@@ -83,6 +84,13 @@ impl Swap {
     /// The new member is made in `member/` below it.
     pub fn staging(&self) -> &Path {
         &self.staging
+    }
+
+    /// Refuses to stage etcd's files of this size unless etcd then has room for its log.
+    pub fn check_space(&self, bytes: u64) -> Result<()> {
+        let shortages = Space::of(&self.paths.root, Some(&self.paths.wal)).shortages(bytes + SPARE_BYTES);
+        ensure!(shortages.is_empty(), shortages.join("; "));
+        Ok(())
     }
 
     pub fn discard_staged(&self) -> Result<()> {

@@ -27,7 +27,7 @@ use quorate_types::{ClusterId, MemberId, Url};
 use quorate_wal::{RealDisk, Wal};
 
 use super::swap::{Direction, Swap};
-use super::{SPARE_BYTES, check_space, original, v2_store};
+use super::{original, v2_store};
 use crate::dir::Paths;
 use crate::offline::{Location, keeping_owner, open_on_overlay, sync_dir};
 use crate::overlay::Overlay;
@@ -162,8 +162,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         removed.extend(members.iter().map(|member| member.id));
         members = vec![own];
     }
-    let sizes = store.sizes();
-    check_space(swap.root(), sizes.plain_in_use_bytes * 3 / 2 + SPARE_BYTES)?;
+    swap.check_space(export::bytes_for_etcd(store)?)?;
     // A store that was restored has the term 0, which etcd takes for a missing one.
     let term = applied.term.max(1);
     let state = RaftState {
@@ -184,7 +183,6 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         created.with_context(|| format!("create {}", dir.display()))?;
     }
     let adjust = |tables: &mut Tables| {
-        tables.storage_version = None;
         tables.applied = (state.index, state.term);
         tables.members = members.clone();
         tables.removed.append(&mut removed);
@@ -194,7 +192,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
     let written = write_database(store, adjust, &database);
     let database_bytes = written.with_context(|| format!("write {}", database.display()))?;
     let v2 = v2_store::of(store, &members, &removed);
-    let (name, snapshot) = state.snapshot_file(v2.json);
+    let (name, snapshot) = state.snapshot_file(v2);
     for (path, content) in [(snap.join(name), snapshot), (log.join(SEGMENT), state.segment())] {
         atomic_file::replace(&path, &content).with_context(|| format!("write {}", path.display()))?;
     }
@@ -205,7 +203,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         members: members.len(),
         revision: store.revision().0,
         database_bytes,
-        has_v2_data: v2.has_client_data,
+        has_v2_data: v2_store::has_client_data(store),
     }))
 }
 

@@ -14,12 +14,14 @@ const EVENTS: usize = 1000;
 /// Go's zero time.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-pub struct V2Store {
-    pub json: Vec<u8>,
-    pub has_client_data: bool,
+/// Whether clients have stored keys or users.
+pub fn has_client_data(store: &Store) -> bool {
+    let tree = store.v2(Clone::clone);
+    tree.exported_nodes().next().is_some() || store.auth(|auth| auth.v2.records().next().is_some())
 }
 
-pub fn of(store: &Store, members: &[Member], removed: &[u64]) -> V2Store {
+/// Returns JSON.
+pub fn of(store: &Store, members: &[Member], removed: &[u64]) -> Vec<u8> {
     let tree = store.v2(Clone::clone);
     let clock = Clock {
         ours: tree.clock(),
@@ -45,15 +47,12 @@ pub fn of(store: &Store, members: &[Member], removed: &[u64]) -> V2Store {
     for id in removed {
         insert(&mut root, file(&format!("/0/removed_members/{id:x}"), b""));
     }
-    let mut has_client_data = false;
     for (path, imported) in tree.exported_nodes() {
         insert(&mut root, node(&client_path(&path), &imported, &clock));
-        has_client_data = true;
     }
     store.auth(|auth| {
         for (name, value) in auth.v2.records() {
             insert(&mut root, file(&format!("/2/{name}"), value));
-            has_client_data = true;
         }
     });
     let store = json!({
@@ -62,10 +61,7 @@ pub fn of(store: &Store, members: &[Member], removed: &[u64]) -> V2Store {
         "CurrentIndex": tree.index(),
         "CurrentVersion": 2,
     });
-    V2Store {
-        json: store.to_string().into_bytes(),
-        has_client_data,
-    }
+    store.to_string().into_bytes()
 }
 
 /// Our clock of TTLs stands still while there is no leader, and etcd's is the time of day.

@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 
 use quorate_datadir::convert::Plan;
-use quorate_datadir::survey::ListedMember;
+use quorate_datadir::survey::{ListedMember, Survey};
 use quorate_types::MemberId;
 
-use super::{Status, Switched, Waiting, comparison};
+use super::{Status, Switched, Waiting, comparison, is_left_out, update_advice};
 
 #[derive(Clone, Debug)]
 pub enum Contact {
@@ -22,7 +22,7 @@ pub enum Contact {
 }
 
 /// By member id.
-type Contacts = BTreeMap<u64, Contact>;
+pub type Contacts = BTreeMap<u64, Contact>;
 
 #[derive(Debug, PartialEq)]
 pub enum Verdict {
@@ -34,7 +34,7 @@ pub enum Verdict {
 
 fn waiting<'a>(own: &'a Waiting, contacts: &'a Contacts) -> impl Iterator<Item = &'a Waiting> {
     let others = contacts.values().filter_map(|contact| match contact {
-        Contact::Quorate(Status::Waiting(other)) if other.survey.cluster == own.survey.cluster => Some(other),
+        Contact::Quorate(Status::Waiting(other)) if other.survey.cluster == own.survey.cluster => Some(&**other),
         _ => None,
     });
     others.chain([own])
@@ -75,16 +75,15 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
     }
     let mut present = BTreeMap::from([(own.survey.member, own)]);
     let mut reasons = Vec::new();
-    let without: Vec<&String> = waiting(own, contacts).flat_map(|member| &member.without).collect();
     for member in members.iter().filter(|member| member.id != own.survey.member) {
         let name = name_of(member.id);
-        let is_gone = without.iter().any(|gone| names(gone, member));
+        let is_gone = waiting(own, contacts).any(|present| is_left_out(&present.without, member));
         match contacts.get(&member.id) {
             Some(Contact::Quorate(Status::Waiting(other)))
                 if (other.survey.cluster, other.survey.member) == (own.survey.cluster, member.id) =>
             {
                 reasons.extend(comparison::missed_restore(own, other));
-                present.insert(member.id, other);
+                present.insert(member.id, &**other);
             }
             // It was added and has never started, so it has no data. It joins when the others serve.
             Some(Contact::Quorate(Status::Unrelated) | Contact::Unreachable(_)) if member.name.is_empty() => {}
@@ -96,7 +95,9 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
             Some(Contact::RunsEtcd) => reasons.push(format!("{name} still runs etcd")),
             Some(Contact::Unreachable(_)) | None if is_gone => {}
             Some(Contact::Unreachable(why)) => reasons.push(format!(
-                "{name} does not respond ({why}): start Quorate there, or add --convert-without={name} if it is gone for good"
+                "{name} does not respond ({why}): start Quorate there, or add --convert-without={name} if it is gone for good. \
+                 If its peer URL is outdated, start etcd again, and {}",
+                update_advice(member)
             )),
             None => reasons.push(format!("{name} has no usable peer URL: add --convert-without={name}")),
         }
@@ -110,19 +111,27 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
         .iter()
         .max_by_key(|member| (member.survey.state.position(), member.survey.member));
     let Some(founder) = founder.filter(|_| 2 * candidates.len() > voters().count()) else {
-        return Verdict::Wait(vec![
+        let most_advanced = founder.unwrap_or(&own);
+        let (term, index) = most_advanced.survey.state.position();
+        return Verdict::Wait(vec![format!(
             "the members that are left are no majority, so they may lack acknowledged writes: to accept that, stop all but \
-             the one with the most advanced log, and start it with --force-new-cluster, and with all others in --convert-without"
-                .to_owned(),
-        ]);
+             {}, whose log is the most advanced (term {term}, index {index}), and start it with --force-new-cluster, and \
+             with all others in --convert-without",
+            most_advanced.name
+        )]);
     };
+    let present_members = Vec::from_iter(present.values().copied());
+    let unreached = [*founder, own]
+        .into_iter()
+        .find_map(|target| unreached(target, &present_members));
     let compared = comparison::Members {
-        present: &Vec::from_iter(present.values().copied()),
+        present: &present_members,
         candidates: &candidates,
         voters: voters().count(),
         founder,
     };
-    match compared.objection() {
+    let objection = unreached.or_else(|| compared.objection());
+    match objection.or_else(|| shortages(founder, &present_members)) {
         Some(reason) => Verdict::Wait(vec![reason]),
         None if founder.survey.member == own.survey.member => {
             Verdict::Found(plan(own, own.survey.members.clone(), &present))
@@ -131,25 +140,38 @@ pub fn decide(own: &Waiting, contacts: &Contacts, force: bool) -> Verdict {
     }
 }
 
-fn names(name_or_id: &str, member: &ListedMember) -> bool {
-    name_or_id == member.name || name_or_id == MemberId(member.id).to_string()
+/// A member that does not reach the founder would never learn its plan.
+fn unreached(target: &Waiting, present: &[&Waiting]) -> Option<String> {
+    let id = target.survey.member;
+    let misses = |other: &&&Waiting| other.reaches.as_ref().is_some_and(|reached| !reached.contains(&id));
+    let other = present.iter().filter(|other| other.survey.member != id).find(misses)?;
+    Some(format!(
+        "{} has not reached {} yet. If this lasts, its log says why",
+        other.name, target.name
+    ))
+}
+
+/// Each member has checked its own data. But they may be older than the founder's, which replace them.
+fn shortages(founder: &Waiting, present: &[&Waiting]) -> Option<String> {
+    let demand = founder.demand?;
+    let of_member = |member: &&Waiting| {
+        let shortages = member.room?.shortages(demand);
+        (!shortages.is_empty()).then(|| format!("on {}, {}", member.name, shortages.join("; ")))
+    };
+    let all = Vec::from_iter(present.iter().filter_map(of_member));
+    (!all.is_empty()).then(|| all.join("; "))
 }
 
 /// `--force-new-cluster` may be left over from a recovery of etcd, and would take effect when all peers restart at once.
 /// So it counts only together with a flag that etcd does not have.
-pub fn check_force(own: &Waiting) -> anyhow::Result<()> {
-    let others = own
-        .survey
-        .members
-        .iter()
-        .filter(|member| member.id != own.survey.member);
-    let is_named = |member: &ListedMember| own.without.iter().any(|gone| names(gone, member));
+pub fn check_force(survey: &Survey, without: &[String]) -> anyhow::Result<()> {
+    let others = survey.members.iter().filter(|member| member.id != survey.member);
     let name = |member: &ListedMember| match member.name.as_str() {
         "" => MemberId(member.id).to_string(),
         name => name.to_owned(),
     };
     anyhow::ensure!(
-        others.clone().all(is_named),
+        others.clone().all(|member| is_left_out(without, member)),
         "--force-new-cluster would leave the other members behind: remove it. If they are gone for good, add \
          --convert-without={}",
         Vec::from_iter(others.map(name)).join(",")

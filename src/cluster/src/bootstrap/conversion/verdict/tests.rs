@@ -1,5 +1,6 @@
 use super::*;
-use quorate_datadir::survey::{LogState, Survey};
+use quorate_datadir::convert::room::{Demand, Limits, Room, Space};
+use quorate_datadir::survey::LogState;
 use quorate_history::etcd::Content;
 
 /// Member `id` of the cluster `m1`, `m2`, `m3`, whose log ends at this term and index.
@@ -28,11 +29,17 @@ fn member(id: u64, term: u64, index: u64) -> Waiting {
         name: format!("m{id}"),
         without: Vec::new(),
         content: None,
+        room: None,
+        demand: None,
+        reaches: None,
     }
 }
 
 fn waits(member: &Waiting) -> (u64, Contact) {
-    (member.survey.member, Contact::Quorate(Status::Waiting(member.clone())))
+    (
+        member.survey.member,
+        Contact::Quorate(Status::Waiting(Box::new(member.clone()))),
+    )
 }
 
 fn down(id: u64) -> (u64, Contact) {
@@ -84,6 +91,11 @@ fn a_member_is_left_out_only_on_request_and_only_from_a_majority() {
     one.without = vec!["m3".to_owned(), "m2".to_owned()];
     assert_waits(&two, [waits(&one), (3, Contact::RunsEtcd)], "m3 still runs etcd");
     assert_waits(&one, [down(2), down(3)], "no majority");
+    assert_waits(
+        &one,
+        [down(2), down(3)],
+        "m1, whose log is the most advanced (term 2, index 9)",
+    );
     let plan = founded(&two, [waits(&one), down(3)]);
     assert_eq!(plan.members.len(), 3);
     let late = member(3, 2, 11);
@@ -214,4 +226,40 @@ fn a_founder_waits_until_a_majority_has_confirmed_its_data() {
     assert_waits(&founder, [early(1), early(2)], "can't be compared");
     second.content.as_mut().unwrap().keys.remove(&10);
     assert_waits(&founder, [early(1), waits(&second)], "are comparing");
+}
+
+#[test]
+fn a_member_that_another_one_does_not_reach_founds_nothing() {
+    let [one, mut two, three] = [member(1, 2, 10), member(2, 2, 9), member(3, 2, 9)];
+    two.reaches = Some([3].into());
+    assert_waits(&one, [waits(&two), waits(&three)], "m2 has not reached m1");
+    two.reaches = Some([1].into());
+    assert_waits(&three, [waits(&one), waits(&two)], "m2 has not reached m3");
+    assert_eq!(founded(&one, [waits(&two), waits(&three)]).founder, 1);
+}
+
+#[test]
+fn converted_data_must_fit_every_member() {
+    let [mut one, mut two, three] = [member(1, 2, 10), member(2, 2, 9), member(3, 2, 9)];
+    two.room = Some(Room {
+        limits: Limits {
+            quota: Some(100),
+            memory: 1000,
+            state: 500,
+            v2_keys: 300,
+        },
+        space: Space {
+            free: None,
+            free_for_log: None,
+        },
+    });
+    let demand = |store| Demand {
+        store,
+        ..Demand::default()
+    };
+    one.demand = Some(demand(99));
+    founded(&one, [waits(&two), waits(&three)]);
+    one.demand = Some(demand(100));
+    assert_waits(&one, [waits(&two), waits(&three)], "on m2, the converted data need");
+    assert_waits(&two, [waits(&one), waits(&three)], "--quota-backend-bytes");
 }
