@@ -4,7 +4,7 @@
 //! * [`client`], [`peer`](fn@peer), [`metrics`](fn@metrics) — the endpoints of each port;
 //! * [`node_state_trait`] — the interface through which the endpoints query the node; [`node_state`] implements it;
 //! * `health` — `/health`; `livez_readyz` — `/livez` and `/readyz`; `members` — `/members`; `founding` — `/founding` and `/conversion`;
-//!   `member_report` — `/quorate/member`.
+//!   `member_report` — `/quorate/member`; `startup_probe` — an exception for kubeadm.
 
 mod founding;
 mod health;
@@ -13,6 +13,7 @@ mod member_report;
 mod members;
 pub mod node_state;
 pub mod node_state_trait;
+mod startup_probe;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +65,7 @@ pub fn peer(ops: Ops) -> HttpService {
         .route("/members", any(members::handle))
         .route(peer_status::PATH, any(founding::handle))
         .route(conversion::PATH, any(founding::handle_conversion))
+        .route(conversion::WAY_BACK_PATH, any(founding::handle_way_back))
         .route("/version", any(version));
     HttpService::new(router.with_state(Arc::new(ops)), ANONYMOUS_BYTES_MAX)
 }

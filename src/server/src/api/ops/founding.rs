@@ -1,5 +1,5 @@
 //! `/founding` and `/conversion` on the peer port, for members that don't know yet whether they found a cluster or join
-//! one.
+//! one, and `/conversion/back` for a rehearsal.
 
 use std::sync::Arc;
 
@@ -25,6 +25,16 @@ pub(super) async fn handle_conversion(State(ops): State<Arc<Ops>>, request: Requ
         return method_not_allowed();
     }
     json(&ops.node.conversion())
+}
+
+pub(super) async fn handle_way_back(State(ops): State<Arc<Ops>>, request: Request) -> Response {
+    if request.method() != Method::GET {
+        return method_not_allowed();
+    }
+    match ops.node.way_back().await {
+        Ok(way_back) => json(&way_back),
+        Err(reason) => plain_error(StatusCode::SERVICE_UNAVAILABLE, &reason),
+    }
 }
 
 fn json(status: &impl serde::Serialize) -> Response {

@@ -9,14 +9,18 @@ use quorate_edge::http::Query;
 use quorate_edge::http::response::{method_not_allowed, plain, plain_error};
 use quorate_types::Error;
 
-use super::Ops;
 use super::node_state_trait::NodeState;
+use super::{Ops, startup_probe};
 
 pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Response {
     if request.method() != Method::GET {
         return method_not_allowed();
     }
     let query = Query::of(request.uri());
+    // Up to kubeadm 1.30, this is the startup probe. The liveness probe is serializable.
+    if query.first("serializable") == Some("false") && startup_probe::passes(&ops, &request) {
+        return plain(StatusCode::OK, body("true", ""));
+    }
     let reason = reason(&ops, &query).await;
     ops.node.observe_health(reason.is_none());
     match reason {

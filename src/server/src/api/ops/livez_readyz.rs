@@ -10,6 +10,7 @@ use quorate_edge::http::response::{method_not_allowed, nosniff, plain, plain_err
 
 use super::Ops;
 use super::node_state_trait::{Alarm, Check, NodeState, Probe};
+use super::startup_probe::{self, is_from_kubelet};
 
 /// A check of `/readyz` that etcd lacks, so the response shows it only if it fails.
 const STANDBY: &str = "standby";
@@ -22,6 +23,10 @@ pub(super) async fn handle_all(probe: Probe, State(ops): State<Arc<Ops>>, reques
             tracing::warn!(probe = probe.name(), "a health check to exclude does not exist");
         }
     }
+    if probe == Probe::Readyz && startup_probe::passes(&ops, &request) {
+        return nosniff(plain(StatusCode::OK, "ok\n".to_owned()));
+    }
+    // If all pods of a standby were unready, its Service would lock out the commands that update or promote it.
     let checks_standby = probe == Probe::Readyz
         && request.method() == Method::GET
         && !is_from_kubelet(&request)
@@ -37,12 +42,6 @@ pub(super) async fn handle_all(probe: Probe, State(ops): State<Arc<Ops>>, reques
         .filter(|check| !query.all("exclude").any(|name| name == check.name()))
         .collect();
     handle(probe, &checks, &ops, request.method() == Method::GET, &query).await
-}
-
-/// If all pods of a standby were unready, its Service would lock out the commands that update or promote it.
-fn is_from_kubelet(request: &Request) -> bool {
-    let agent = request.headers().get(http::header::USER_AGENT);
-    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"kube-probe/"))
 }
 
 /// Responds to the path of a single check.

@@ -2,7 +2,7 @@
 //! requests long before the member is ready.
 
 use super::member_report::{Report, Serving, TlsFiles};
-use super::node_state_trait::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture};
+use super::node_state_trait::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture, WayBackFuture};
 use crate::hanging_disks;
 use crate::member::Member;
 use parking_lot::Mutex;
@@ -11,6 +11,7 @@ use quorate_cluster::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
 use quorate_cluster::bootstrap::conversion::{self, Switched};
 use quorate_cluster::bootstrap::peers::Membership;
 use quorate_cluster::bootstrap::startup_status::StartupStatus;
+use quorate_datadir::convert::WayBack;
 use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
@@ -18,6 +19,7 @@ use quorate_telemetry::latency::conditions::own_hang;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
 use quorate_types::{ClusterId, Error, MemberId, Status, version};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::SetOnce;
@@ -37,6 +39,9 @@ pub struct State {
     conversion: Mutex<conversion::Status>,
     /// The member's status until it serves.
     startup_status: Mutex<StartupStatus>,
+    /// Both decide [`NodeState::passes_startup_probe`].
+    is_switching: AtomicBool,
+    has_passed_startup_probe: AtomicBool,
     health_ok: IntCounter,
     health_failed: IntCounter,
     check: IntGaugeVec,
@@ -67,6 +72,8 @@ impl State {
             peer_status: Mutex::default(),
             conversion: Mutex::new(conversion::Status::Starting),
             startup_status: Mutex::default(),
+            is_switching: AtomicBool::new(false),
+            has_passed_startup_probe: AtomicBool::new(false),
             health_ok: registry.counter(
                 "etcd_server_health_success",
                 "Calls of /health that returned a success.",
@@ -108,6 +115,18 @@ impl State {
     /// Sets the result of [`NodeState::report`] until the member serves.
     pub fn publish_startup_status(&self, startup_status: StartupStatus) {
         *self.startup_status.lock() = startup_status;
+    }
+
+    /// Whether the member's open store began with a switch from etcd.
+    pub fn is_converted(&self) -> bool {
+        self.member_source
+            .get()
+            .is_some_and(|source| source.conversion.is_some())
+    }
+
+    /// Makes the next [`NodeState::passes_startup_probe`] true, unless one was true before.
+    pub fn allow_startup_probe(&self) {
+        self.is_switching.store(true, Ordering::Relaxed);
     }
 
     /// From now on the member serves requests.
@@ -169,6 +188,22 @@ impl NodeState for State {
 
     fn serves(&self) -> bool {
         self.member().is_some()
+    }
+
+    fn passes_startup_probe(&self) -> bool {
+        let is_switching = self.is_switching.load(Ordering::Relaxed) && !self.serves();
+        is_switching && !self.has_passed_startup_probe.swap(true, Ordering::Relaxed)
+    }
+
+    fn way_back(&self) -> WayBackFuture<'_> {
+        Box::pin(async {
+            let member = self.member().ok_or("the member does not serve yet")?.clone();
+            let count = move || WayBack::of(&member.store, member.id.0, member.node.is_quarantined());
+            let counted = tokio::task::spawn_blocking(count).await;
+            counted
+                .map_err(|error| error.to_string())?
+                .map_err(|error| error.to_string())
+        })
     }
 
     fn has_leader(&self) -> bool {

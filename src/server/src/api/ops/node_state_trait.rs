@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 
+use quorate_datadir::convert::WayBack;
 use quorate_types::Status;
 
 use super::member_report::Report;
@@ -15,6 +16,8 @@ use quorate_cluster::bootstrap::startup_status::StartupStatus;
 pub type ProbeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;
 
 pub type FoundingFuture<'a> = Pin<Box<dyn Future<Output = Option<PeerStatus>> + Send + 'a>>;
+
+pub type WayBackFuture<'a> = Pin<Box<dyn Future<Output = Result<WayBack, String>> + Send + 'a>>;
 
 /// An alarm that some member has raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +87,16 @@ impl Check {
 
 /// The node's state as the HTTP endpoints need it.
 pub trait NodeState: Send + Sync + 'static {
+    /// True once, while the member switches from etcd.
+    fn passes_startup_probe(&self) -> bool {
+        false
+    }
+
+    /// For a rehearsal. The error says why the member can't tell.
+    fn way_back(&self) -> WayBackFuture<'_> {
+        Box::pin(async { Err("the member has no store".to_owned()) })
+    }
+
     /// Alarms of all members, in the order in which they were raised.
     fn alarms(&self) -> Vec<Alarm>;
 
