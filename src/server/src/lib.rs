@@ -3,6 +3,7 @@
 //!
 //! * `entrypoint` — starts the program that the command of a container names;
 //! * `run` — start and stop, in order;
+//! * `rehearsal` — `quorate rehearse`, which checks a switch from etcd or the way back beside the running member;
 //! * `member` — the state that request handlers share; `request_limits` — their settings;
 //! * `readers` — the threads that read uncached values for request handlers;
 //! * `access` — authentication and authorization;
@@ -28,6 +29,7 @@ mod member;
 mod member_changes;
 mod quota;
 mod readers;
+mod rehearsal;
 mod request_limits;
 mod run;
 mod standby;

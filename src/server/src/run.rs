@@ -27,7 +27,7 @@
 
 mod bootstrap_client;
 mod connection_limits;
-mod descriptors;
+pub(crate) mod descriptors;
 mod failure;
 mod force_new_cluster;
 mod observers;
@@ -68,6 +68,9 @@ use tracing::{error, info, warn};
 
 /// Runs the process. A failure before the node serves is reported with etcd's texts and exit codes.
 pub fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|word| word == "rehearse") {
+        return crate::rehearsal::main();
+    }
     let Loaded { config, notices } = match config::load(std::env::args_os(), std::env::vars_os()) {
         Ok(loaded) => loaded,
         Err(exit) => return exit.emit(),

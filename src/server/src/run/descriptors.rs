@@ -6,11 +6,11 @@ use rustix::process::{Resource, getrlimit};
 /// File descriptors that connections may not use.
 pub(super) const RESERVED: u64 = 150;
 
-pub(super) fn limit() -> u64 {
+pub fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-pub(super) fn check(limit: u64) -> anyhow::Result<()> {
+pub fn check(limit: u64) -> anyhow::Result<()> {
     if limit <= RESERVED {
         return Err(anyhow!(
             "file descriptor limit[{limit}] of the process is too low, and should be set higher than {RESERVED} to ensure \

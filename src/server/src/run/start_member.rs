@@ -7,6 +7,7 @@ use super::start_consensus::Starting;
 use super::start_frontend::Frontend;
 use super::stop_signals::StopReason;
 use super::{force_new_cluster, ports, publish, reexec, require_auth};
+use crate::api::ops::node_state::State;
 use crate::integrity::initial_check;
 use crate::member::Member;
 use anyhow::Context;
@@ -14,6 +15,7 @@ use quorate_cluster::bootstrap::startup_status::StartupStatus;
 use quorate_cluster::bootstrap::{self, Sources, auto, conversion};
 use quorate_config::{Config, INITIAL_CORRUPT_CHECK};
 use quorate_datadir::DataDir;
+use quorate_datadir::convert::EtcdDirectory;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -43,11 +45,15 @@ pub(super) async fn open(
     if !config.is_suspended {
         let settings = config.clone();
         let state = state.clone();
+        if EtcdDirectory::exists(&config.data_dir, config.wal_dir.as_deref()) {
+            ask_for_time(&state);
+        }
         let publish = move |status| {
             super::systemd::extend_start_timeout();
             state.publish_conversion(status);
         };
-        let convert = move |sources: &Sources<'_>| conversion::run(&settings, sources, &publish);
+        let resources = conversion::resources(config, &starting.plan);
+        let convert = move |sources: &Sources<'_>| conversion::run(&settings, resources, sources, &publish);
         client.clone().run(convert).await?.map_err(Failure::Conversion)?;
     }
     let prepare = move |sources: &Sources<'_>| bootstrap::prepare(&settings, sources);
@@ -66,6 +72,9 @@ pub(super) async fn open(
     };
     let member = tokio::task::spawn_blocking(open).await.context("start the member")??;
     state.started(member.clone());
+    if state.is_converted() && member.store.incarnation(member.id).is_none() {
+        ask_for_time(state);
+    }
     let joined = tokio::select! {
         joined = join(&member, config, frontend, was_here) => joined?,
         never = admit_operators(&member, frontend), if was_here => match never {},
@@ -77,6 +86,13 @@ pub(super) async fn open(
         require_auth::enable(&member, config).await?;
     }
     Ok(joined.map_continue(|()| member))
+}
+
+/// A conversion and a transfer of its result begin anew at each start. A supervisor that restarts a slow member would
+/// therefore never let them end.
+fn ask_for_time(state: &State) {
+    super::systemd::extend_start_timeout();
+    state.allow_startup_probe();
 }
 
 /// Waits until the member is part of a cluster with a quorum: its own, or one that it has forced.

@@ -1,0 +1,102 @@
+//! `quorate rehearse`: finds out, while a member serves, whether it can change its program. For a member of etcd that is
+//! the switch in place, and for one of Quorate the way back.
+//!
+//! ```text
+//! the member's process ─► its flags, files, user and network ─┬─ etcd's files: settings, data, peers, room, conversion
+//!                                                             └─ our files:    settings, room
+//! ```
+//!
+//! A check that fails adds an obstacle, and the others go on where they can. No check writes to the member's files or
+//! to its cluster.
+//!
+//! * [`subject`] — the member and its settings; [`report`] — what the operator reads;
+//! * [`switch`] — the way here; [`peers`] — whether the members reach each other; [`comparison`] — whether their data
+//!   are equal; [`etcd_peer`] — the requests for both;
+//! * [`way_back`] — the other direction.
+
+mod comparison;
+mod etcd_peer;
+mod peers;
+mod report;
+mod subject;
+mod switch;
+mod way_back;
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use quorate_datadir::DataDir;
+use quorate_datadir::convert::Trial;
+
+use self::report::Report;
+use self::subject::Subject;
+
+const USAGE: &str = "\
+Usage:
+
+  quorate rehearse PID [flags]
+    Rehearse with the flags, variables, files, user, network and memory limit of this
+    process. Run it as root or as that user. Further flags are those that you will add.
+
+  quorate rehearse flags
+    Rehearse with these flags, and with the variables and the limits of this process.
+
+For a member of etcd it rehearses the switch to Quorate, and for a member of Quorate the
+way back. It changes nothing. Exit status: 0 if it has found no obstacle, otherwise 1.
+";
+
+pub fn main() -> ExitCode {
+    let words: Option<Vec<String>> = std::env::args_os()
+        .skip(2)
+        .map(|word| word.into_string().ok())
+        .collect();
+    let Some(words) = words else {
+        return refuse("an argument is not valid UTF-8");
+    };
+    if words
+        .iter()
+        .any(|word| matches!(word.as_str(), "-h" | "-help" | "--help"))
+    {
+        let _ = std::io::stdout().write_all(USAGE.as_bytes());
+        return ExitCode::SUCCESS;
+    }
+    if words.is_empty() && !std::env::vars_os().any(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCD_")) {
+        return refuse("name the process of the member, or give its flags");
+    }
+    let mut report = Report::default();
+    if let Err(error) = rehearse(&words, &mut report) {
+        report.obstacle(format_args!("{error:#}"));
+        report.note("the remaining checks have not run");
+    }
+    report.finish()
+}
+
+fn refuse(reason: &str) -> ExitCode {
+    let _ = write!(std::io::stderr(), "quorate rehearse: {reason}\n{USAGE}");
+    ExitCode::from(2)
+}
+
+fn rehearse(words: &[String], report: &mut Report) -> Result<()> {
+    // Before the runtime, because it needs a process with one thread.
+    let subject = Subject::find(words, report)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("start the runtime")?;
+    let config = &subject.config;
+    let data_dir = config.data_dir.display();
+    if Trial::is_possible(&config.data_dir, config.wal_dir.as_deref()) {
+        report.title(format_args!(
+            "The switch of member {} from etcd, with {data_dir}",
+            config.name
+        ));
+        runtime.block_on(switch::rehearse(&subject, report))
+    } else if DataDir::is_initialized(&config.data_dir) {
+        report.title(format_args!(
+            "The way back of member {} to etcd, with {data_dir}",
+            config.name
+        ));
+        runtime.block_on(way_back::rehearse(&subject, report))
+    } else {
+        bail!("{data_dir} has no data of a member, or this user can't read it: name the member's process, as root")
+    }
+}
