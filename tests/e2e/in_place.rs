@@ -2,19 +2,25 @@
 //!
 //! - [`sole`]: what one member keeps, also if it is killed at each step;
 //! - [`cluster`]: members that wait for each other, are restored or are gone; [`drill`]: random orders and kills under load;
-//! - [`diverged`]: members whose databases differ.
+//! - [`diverged`]: members whose databases differ; [`refusals`]: other obstacles, and the kubelet's probe;
+//! - [`rehearsal`]: `quorate rehearse`; [`versions`]: our files in each version of etcd.
 
 mod cluster;
 mod diverged;
 mod drill;
+mod refusals;
+mod rehearsal;
 mod sole;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use quorate_kit::background::handle;
 use quorate_kit::cluster::LIMIT;
+use quorate_kit::tools::{Etcd, EtcdPrograms, require};
 use quorate_kit::{Binary, Node, http, wait};
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_types::proto::mvccpb::KeyValue;
@@ -32,6 +38,37 @@ pub fn launch_as(node: &mut Node, program: &Binary) {
 pub fn switch(node: &mut Node) {
     node.terminate();
     launch_as(node, &binary());
+}
+
+/// The test has required this version.
+fn etcd(minor: u32) -> EtcdPrograms {
+    require(Etcd(minor)).unwrap()
+}
+
+/// An etcd that is started on this directory must end without serving.
+fn assert_etcd_fails(node: &mut Node, etcd: &Binary) {
+    node.config.binary = etcd.clone();
+    // Not started as a node, because etcd ends with a panic.
+    let mut command = Command::new("timeout");
+    command.arg(LIMIT.as_secs().to_string()).arg(&etcd.path);
+    let output = command.args(node.config.arguments()).output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(matches!(output.status.code(), Some(1 | 2)), "{log}");
+    assert!(!log.contains("ready to serve client requests"), "{log}");
+}
+
+/// The flags that a restore needs to make this member's directory.
+fn restore_flags(node: &Node) -> Vec<String> {
+    let names = [
+        "--name",
+        "--data-dir",
+        "--initial-advertise",
+        "--initial-cluster=",
+        "--initial-cluster-token",
+    ];
+    let mut flags = node.config.arguments();
+    flags.retain(|flag| names.iter().any(|name| flag.starts_with(name)));
+    flags
 }
 
 fn to_etcd(node: &Node, flags: &[&str]) -> (bool, String) {

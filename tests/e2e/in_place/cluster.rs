@@ -8,7 +8,7 @@ use quorate_kit::cluster::LIMIT;
 use quorate_kit::tools::{Etcd37, require};
 use quorate_kit::{Binary, Cluster, requires, wait};
 
-use super::{Seen, files, launch_as, report, revert, switch, to_etcd, wait_for_reason};
+use super::{Seen, files, launch_as, report, restore_flags, revert, switch, to_etcd, wait_for_reason};
 use crate::support::{self, binary};
 use crate::{concurrency, quoratectl};
 
@@ -148,23 +148,9 @@ fn etcds_own_restore_of_our_snapshot_starts_only_on_all_members() {
             let node = &mut cluster[member];
             node.terminate();
             fs::remove_dir_all(node.config.data_dir()).unwrap();
-            let is_of_restore = |flag: &String| {
-                [
-                    "--name",
-                    "--data-dir",
-                    "--initial-advertise",
-                    "--initial-cluster=",
-                    "--initial-cluster-token",
-                ]
-                .iter()
-                .any(|name| flag.starts_with(name))
-            };
             let mut restore = Command::new(&etcdutl);
             restore.args(["snapshot", "restore"]).arg(&snapshot);
-            let restored = restore
-                .args(node.config.arguments().into_iter().filter(is_of_restore))
-                .output()
-                .unwrap();
+            let restored = restore.args(restore_flags(node)).output().unwrap();
             assert!(restored.status.success(), "{restored:?}");
             node.relaunch();
             if member < 2 {

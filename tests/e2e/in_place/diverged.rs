@@ -11,10 +11,10 @@ use crate::concurrency;
 use crate::support::binary;
 
 /// The key of lease 1 in etcd's database, and the id in its value.
-const LEASE_RECORD: &[u8] = b"\0\0\0\0\0\0\0\x01\x08\x01";
+pub const LEASE_RECORD: &[u8] = b"\0\0\0\0\0\0\0\x01\x08\x01";
 
 /// Changes the last byte of a text wherever the member's database has it.
-fn damage(node: &Node, text: &[u8]) {
+pub fn damage(node: &Node, text: &[u8]) {
     let path = node.config.data_dir().join("member/snap/db");
     let mut bytes = fs::read(&path).unwrap();
     let places = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(text)));

@@ -10,7 +10,7 @@ use quorate_kit::cluster::LIMIT;
 use quorate_kit::{Binary, Config, Node, http, requires, wait};
 use serde_json::Value;
 
-use super::{Seen, files, launch_as, revert, switch, to_etcd};
+use super::{Seen, assert_etcd_fails, files, launch_as, revert, switch, to_etcd};
 use crate::concurrency;
 use crate::support::{TestDir, binary, noise, put_at};
 
@@ -34,18 +34,6 @@ fn term(node: &Node) -> u64 {
 
 fn hash(node: &Node) -> Value {
     node.etcdctl().json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].take()
-}
-
-/// An etcd that is started on this directory must end without serving.
-fn assert_etcd_fails(node: &mut Node, etcd: &Binary) {
-    node.config.binary = etcd.clone();
-    // Not started as a node, because etcd ends with a panic.
-    let mut command = Command::new("timeout");
-    command.arg(LIMIT.as_secs().to_string()).arg(&etcd.path);
-    let output = command.args(node.config.arguments()).output().unwrap();
-    let log = String::from_utf8_lossy(&output.stderr);
-    assert!(matches!(output.status.code(), Some(1 | 2)), "{log}");
-    assert!(!log.contains("ready to serve client requests"), "{log}");
 }
 
 /// Whole values of this size would take a third more pages than they do in etcd.
