@@ -34,7 +34,12 @@ pub type Sink<'a> = &'a mut dyn FnMut(Part) -> ControlFlow<()>;
 
 /// Writes the file in pieces. Ends early when the sink wants no more.
 pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
-    write_with(store, V2::Included, suit_every_etcd, sink)
+    let adjust = |tables: &mut Tables| {
+        suit_every_etcd(tables);
+        // etcd 3.4 restores this list, and may give its IDs to the new members. They would stop at the upgrade to 3.6.
+        tables.removed.clear();
+    };
+    write_with(store, V2::Included, adjust, sink)
 }
 
 /// Leaves out what one of etcd 3.4 to 3.7 would refuse or misread.

@@ -4,10 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_etcdfile::Writer;
+use quorate_etcdfile::reader::Error;
+use quorate_etcdfile::scan::Scanner;
 use quorate_etcdfile::schema::{Lease, Tables};
+use quorate_etcdfile::{Access, Writer};
 use quorate_kit::cluster::LIMIT;
-use quorate_kit::{Config, Node, http, requires, wait};
+use quorate_kit::{Config, Node, http, ports, requires, wait};
 use serde_json::Value;
 
 use super::{Seen, assert_etcd_fails, etcd, launch_as, restore_flags, revert};
@@ -71,6 +73,10 @@ fn start_ours(dir: &TestDir, name: &str) -> Node {
 
 /// Starts each version from `first` on, as an operator upgrades.
 fn serve_and_upgrade(node: &mut Node, first: u32, mut expected: Seen) {
+    if first < 6 {
+        // These versions log v2 requests of their own, which later ones refuse to replay.
+        node.config.extra.push("--snapshot-count=1".to_owned());
+    }
     for minor in first..=7 {
         launch_as(node, &etcd(minor).etcd);
         node.wait_ready();
@@ -113,6 +119,27 @@ fn each_etcd_starts_on_our_snapshot_renews_leases_and_upgrades() {
         restore(&mut Command::new(etcd(first).etcdutl), &snapshot, &node);
         serve_and_upgrade(&mut node, first, Seen::at(&ours));
     }
+}
+
+/// After a restore by etcd 3.4, such a record would stop a new member with the same ID at the upgrade to 3.6.
+#[test]
+fn our_snapshot_names_no_removed_member() {
+    requires!(Etcd(4), Etcd(7));
+    let dir = TestDir::new();
+    let ours = start_ours(&dir, "ours");
+    let ctl = ours.etcdctl();
+    let url = format!("--peer-urls=http://127.0.0.1:{}", ports::free());
+    let added = ctl.json(&["member", "add", "gone", "--learner", &url]);
+    ctl.ok(&[
+        "member",
+        "remove",
+        &format!("{:x}", added["member"]["ID"].as_u64().unwrap()),
+    ]);
+    let snapshot = dir.path().join("snapshot");
+    ctl.ok(&["snapshot", "save", snapshot.to_str().unwrap()]);
+    let file = Scanner::open(&snapshot, Access::Stopped).unwrap();
+    file.bucket::<Error>("members_removed", &mut |id, _| panic!("it names {}", id.escape_ascii()))
+        .unwrap();
 }
 
 #[test]
