@@ -80,7 +80,10 @@ fn kubeadms_startup_probe_passes_once_while_a_member_switches() {
     let mut cluster = three_of(&etcd(6).etcd);
     let node = &mut cluster[0];
     node.config.metrics_port = Some(ports::free());
-    for path in ["/readyz", "/health?serializable=false"] {
+    for (path, host) in [
+        ("/readyz", "127.0.0.1:2381"),
+        ("/health?serializable=false", "0.0.0.0:2381"),
+    ] {
         switch(node);
         wait_for_reason(node, "still runs etcd");
         assert!(node.log().contains("raft-index"));
@@ -96,7 +99,7 @@ fn kubeadms_startup_probe_passes_once_while_a_member_switches() {
         for liveness in ["/livez", "/health?exclude=NOSPACE&serializable=true"] {
             assert_eq!(status(liveness, &[kubelet]), 200);
         }
-        assert_eq!(status(path, &[kubelet]), 200, "the startup probe");
+        assert_eq!(status(path, &[("Host", host), kubelet]), 200, "the startup probe");
         assert_eq!(status(path, &[kubelet]), 503, "the readiness probe");
     }
 }

@@ -13,7 +13,7 @@ use http::uri::Authority;
 use super::Ops;
 
 pub(super) fn passes(ops: &Ops, request: &Request) -> bool {
-    is_from_kubelet(request) && is_for_loopback(request) && ops.node.passes_startup_probe()
+    is_from_kubelet(request) && is_for_own_host(request) && ops.node.passes_startup_probe()
 }
 
 pub(super) fn is_from_kubelet(request: &Request) -> bool {
@@ -21,11 +21,15 @@ pub(super) fn is_from_kubelet(request: &Request) -> bool {
     agent.is_some_and(|agent| agent.as_bytes().starts_with(b"kube-probe/"))
 }
 
-/// As for kubeadm's static pod. A pod of a StatefulSet may have no startup probe, and one success would continue its
-/// rolling update.
-fn is_for_loopback(request: &Request) -> bool {
+/// kubeadm's probes name the host of the metrics URL. Those of a StatefulSet name the pod's address. It may have no startup
+/// probe, and one success would continue its rolling update.
+fn is_for_own_host(request: &Request) -> bool {
     let host = request.headers().get(HOST);
-    let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    let address = authority.and_then(|authority| authority.host().trim_matches(['[', ']']).parse::<IpAddr>().ok());
-    address.is_some_and(|address| address.is_loopback())
+    let Some(authority) = host.and_then(|host| Authority::try_from(host.as_bytes()).ok()) else {
+        return false;
+    };
+    match authority.host().trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => address.is_loopback() || address.is_unspecified(),
+        Err(_) => authority.host() == "localhost",
+    }
 }
