@@ -1,11 +1,32 @@
 //! Finds all settings that one of the two programs would refuse, for a rehearsal. A start ends at the first one.
 
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use quorate_runtime::text_file;
 use quorate_types::go;
 
 use super::args::read_args;
-use super::flags::{TABLE, find};
+use super::flags::{Flag, TABLE, find};
 use super::settings::Settings;
 use super::value::Kind;
+use super::yaml::{Document, Node};
+
+const FLAGS_SINCE_3_5: &str = "\
+    backend-bbolt-freelist-type client-cert-file client-key-file enable-log-rotation \
+    listen-client-http-urls log-rotation-config-json peer-client-cert-file peer-client-key-file \
+    raft-read-timeout raft-write-timeout self-signed-cert-validity socket-reuse-address \
+    socket-reuse-port tls-max-version tls-min-version v2-deprecation";
+const FLAGS_SINCE_3_6: &str = "\
+    bootstrap-defrag-threshold-megabytes compact-hash-check-time compaction-batch-limit \
+    compaction-sleep-interval corrupt-check-time discovery-cacert discovery-cert discovery-dial-timeout \
+    discovery-endpoints discovery-insecure-skip-tls-verify discovery-insecure-transport \
+    discovery-keepalive-time discovery-keepalive-timeout discovery-key discovery-password \
+    discovery-request-timeout discovery-token discovery-user distributed-tracing-address \
+    distributed-tracing-instance-id distributed-tracing-sampling-rate distributed-tracing-service-name \
+    downgrade-check-time enable-distributed-tracing feature-gates log-format max-learners memory-mlock \
+    peer-skip-client-san-verification snapshot-catchup-entries warning-apply-duration \
+    warning-unary-request-duration watch-progress-notify-interval";
 
 /// A flag with its value, as one or two words of a command line.
 struct Argument<'a> {
@@ -86,7 +107,53 @@ pub fn refused_by_etcd(words: &[String], variable: impl Fn(&str) -> Option<Strin
             refusals.push(format!("etcd takes no unit in {name}: give bytes"));
         }
     }
+    let arguments = arguments(words);
+    let file = arguments.iter().rfind(|argument| argument.name() == "config-file");
+    let file = file.and_then(Argument::value).map(str::to_owned);
+    // The caller has loaded the settings, so the file is readable.
+    if let Some(Ok(text)) = file
+        .or_else(|| variable("ETCD_CONFIG_FILE"))
+        .map(|path| text_file::read(Path::new(&path)))
+    {
+        refusals.extend(refused_in_file(&text));
+    }
     refusals
+}
+
+/// etcd ignores the keys that it lacks.
+fn refused_in_file(text: &str) -> Vec<String> {
+    let Ok(document) = Document::parse(text) else {
+        return Vec::new();
+    };
+    let is_text = |name| {
+        let at = document.root().and_then(|root| document.get(root, name));
+        at.is_some_and(|at| matches!(document.node(at), Node::Text(_)))
+    };
+    let sizes = TABLE
+        .iter()
+        .filter(|flag| matches!(flag.kind, Kind::IntSize | Kind::UintSize));
+    let refused = sizes.filter(|flag| !flag.is_own() && is_text(flag.name));
+    let refusal = |flag: &Flag| {
+        format!(
+            "etcd takes no unit in the configuration file's {}: give bytes",
+            flag.name
+        )
+    };
+    refused.map(refusal).collect()
+}
+
+/// The flags that only some of etcd 3.4 to 3.7 have, each with those minor versions.
+pub fn of_some_versions(words: &[String]) -> Vec<(String, RangeInclusive<u32>)> {
+    let versions = |name: &str| match name {
+        "enable-v2" => Some(4..=5),
+        "discovery" | "discovery-proxy" => Some(4..=6),
+        _ if name.starts_with("experimental-") => Some(4..=6),
+        _ if FLAGS_SINCE_3_5.split(' ').any(|flag| flag == name) => Some(5..=7),
+        _ if FLAGS_SINCE_3_6.split(' ').any(|flag| flag == name) => Some(6..=7),
+        _ => None,
+    };
+    let with_versions = |argument: &Argument<'_>| Some((argument.name().to_owned(), versions(argument.name())?));
+    arguments(words).iter().filter_map(with_versions).collect()
 }
 
 /// Whether the command line has this flag.
@@ -113,6 +180,25 @@ mod tests {
             r#"invalid value "not-yet" for flag -v2-deprecation: invalid value "not-yet""#,
         ];
         assert_eq!(refusals, expected);
+    }
+
+    #[test]
+    fn etcd_refuses_a_unit_in_its_file() {
+        let refusals = refused_in_file("quota-backend-bytes: 8Gi\nmax-request-bytes: 9\nmemory-limit: 1Gi");
+        let expected = "etcd takes no unit in the configuration file's quota-backend-bytes: give bytes";
+        assert_eq!(refusals, [expected]);
+    }
+
+    #[test]
+    fn a_flag_of_some_versions_is_named_with_them() {
+        let found = of_some_versions(&words("--name a --enable-v2 --max-learners 2"));
+        assert_eq!(
+            found,
+            [("enable-v2".to_owned(), 4..=5), ("max-learners".to_owned(), 6..=7)]
+        );
+        for name in FLAGS_SINCE_3_5.split(' ').chain(FLAGS_SINCE_3_6.split(' ')) {
+            assert!(find(name).is_some(), "{name}");
+        }
     }
 
     #[test]

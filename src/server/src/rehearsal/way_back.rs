@@ -31,7 +31,20 @@ pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
     if config.initial_cluster_state == ClusterState::Auto {
         obstacles.push("etcd has no --initial-cluster-state=auto: set it to existing".to_owned());
     }
-    report.check(obstacles, "settings: etcd has these flags");
+    let limiting = portability::of_some_versions(&subject.flags);
+    let oldest = limiting.iter().map(|(_, minors)| *minors.start()).fold(4, u32::max);
+    let newest = limiting.iter().map(|(_, minors)| *minors.end()).fold(7, u32::min);
+    if oldest > newest {
+        obstacles.push("no version of etcd has all of these flags: remove those that yours lacks".to_owned());
+    }
+    report.check(
+        obstacles,
+        format_args!("settings: etcd 3.{oldest} to 3.{newest} have these flags"),
+    );
+    for (flag, minors) in limiting {
+        let (oldest, newest) = minors.into_inner();
+        report.note(format_args!("only etcd 3.{oldest} to 3.{newest} start with --{flag}"));
+    }
     let layout = Trial::layout_obstacles(&config.data_dir, wal_dir);
     layout
         .iter()
