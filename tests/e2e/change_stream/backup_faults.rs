@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use quorate_kit::{requires, wait};
 
@@ -304,9 +305,13 @@ fn a_list_fails_without_bases_and_a_restore_by_age_names_its_moment() {
     let mut run = Tool::spawn(dir.path(), &format!("{RUN} --endpoints={}", url(&node)));
     run.wait_for("stored a base");
     Db::of(&node).put("key", "1", 0);
+    let written = Instant::now();
+    // The restore must find its moment although it starts late.
+    std::thread::sleep(Duration::from_secs(2));
     wait_for_backup(&dir);
+    let age_ms = written.elapsed().as_millis();
     let members = "--name=a --initial-advertise-peer-urls=http://a:1 --initial-cluster=a=http://a:1,b=http://b:1";
-    let printed = ok(&dir, &format!("backup restore --time=1ms {members}"));
+    let printed = ok(&dir, &format!("backup restore --time={age_ms}ms {members}"));
     assert_has(&printed, &["an age names another moment each time", "with --time=20"]);
     run.stop();
     for name in ["bases", "base-data"] {

@@ -123,8 +123,8 @@ fn keys_get_their_leases_before_the_fence_and_late_changes_behind_it() {
     );
     proxy.serve(old_node.address(), move |request| {
         // The message has the action, an id of ten bytes at most, and the kind CORRUPT.
-        let raises = |at: usize| request[at..].starts_with(b"\x08\x01\x10") && request.ends_with(b"\x18\x02");
-        if (request.len().saturating_sub(15)..request.len()).any(raises) {
+        let raises = |bytes: &[u8]| bytes.windows(2).take(12).any(|kind| kind == b"\x18\x02");
+        if (0..request.len()).any(|at| request[at..].strip_prefix(b"\x08\x01\x10").is_some_and(raises)) {
             flags.0.store(true, Ordering::Relaxed);
             wait::until("the late changes", TIMEOUT, || {
                 flags.1.load(Ordering::Relaxed).then_some(())

@@ -1,8 +1,10 @@
 //! `quorate rehearse` names each obstacle, and a cluster that passes it switches and goes back.
 //!
-//! - [`site`]: a drawn cluster of etcd; [`defects`]: what may be wrong with it, and the remedies.
+//! - [`site`]: a drawn cluster of etcd; [`defects`]: what may be wrong with it, and the remedies;
+//! - [`healthy`]: what looks like a defect, and is none.
 
 mod defects;
+mod healthy;
 mod site;
 
 use std::process::Command;

@@ -21,6 +21,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use prost::Message;
 use quorate_etcdfile::schema::StoredMember;
+use quorate_etcdfile::v2::RaftSnapshot;
 use quorate_etcdfile::wal::Log;
 use quorate_etcdfile::{Access, raft, v3};
 use quorate_history::etcd::Content;
@@ -77,11 +78,12 @@ impl EtcdMember {
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>, access: Access) -> Result<(Database, Self)> {
         let mut files = Files::find(data_dir, wal_dir, access)?;
         // First, because a running etcd would meanwhile append much, or record a snapshot that the database lacks.
-        let log = files.open_log();
+        // It also deletes old snapshot files.
+        let log = files.open_log().map(|log| (files.snapshot(&log), log));
         let database = files.open_database()?;
-        let log = log.map_err(|error| files.without_log(&error))?;
+        let (snapshot, log) = log.map_err(|error| files.without_log(&error))?;
         let mut database = files.newest_database(database, &log)?;
-        let keys = replay_v2(&files, &log, &database).map_err(|error| files.without_log(&error))?;
+        let keys = replay_v2(snapshot, &log, &database).map_err(|error| files.without_log(&error))?;
         let minor = keys.minor_version().unwrap_or(0).max(database.cluster.minor_version);
         // `etcdctl backup` removes the members from the database, and their entries from the log.
         let is_backup = database.cluster.members.is_empty();
@@ -267,12 +269,12 @@ impl EtcdMember {
 }
 
 /// The v2 store as of the end of the log.
-fn replay_v2(files: &Files, log: &Log, database: &Database) -> Result<V2Store> {
+fn replay_v2(snapshot: Result<Option<RaftSnapshot>>, log: &Log, database: &Database) -> Result<V2Store> {
     // etcd 3.7 has no v2 store, and starts without its snapshot files.
     if database.cluster.minor_version >= 7 && !log.snapshots.is_empty() {
         return Ok(V2Store::default());
     }
-    let (saved, mut keys) = match files.snapshot(log)? {
+    let (saved, mut keys) = match snapshot? {
         Some(saved) => (saved.index, V2Store::of(&saved.store)?),
         None => (0, V2Store::default()),
     };

@@ -5,15 +5,17 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
-use quorate_client::http::{BODY_BYTES_MAX, Client, Connection};
+use quorate_client::http::{BODY_BYTES_MAX, Client, Connection, Error as HttpError};
 use quorate_cluster::bootstrap::peers::{CLUSTER_ID, QUORATE_VERSION};
 use quorate_cluster::peer::dial::Dialer;
 use quorate_types::proto::etcdserverpb::LeaseTimeToLiveRequest;
 use quorate_types::{ClusterId, Url};
 use serde::Deserialize;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A defragmentation or a large delete delays the applies.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A hash reads the whole database.
 const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -84,6 +86,20 @@ impl EtcdPeer {
 
     /// The hash of the keys up to a revision. 0: up to the newest.
     pub async fn hash(&self, revision: i64) -> Result<HashResult> {
+        let error = match self.request_hash(revision).await {
+            Err(error) if revision != 0 && matches!(error.downcast_ref(), Some(HttpError::Exchange(_))) => error,
+            result => return result,
+        };
+        // etcd 3.4 with its default logger closes the connection where it should refuse the revision.
+        match self.request_hash(0).await? {
+            HashResult::Hash(newest) if newest.compact_revision >= revision => Ok(HashResult::Compacted),
+            // It may have reached the revision only now.
+            HashResult::Hash(_) => Ok(HashResult::FutureRevision),
+            _ => Err(error),
+        }
+    }
+
+    async fn request_hash(&self, revision: i64) -> Result<HashResult> {
         let body = serde_json::json!({ "revision": revision }).to_string();
         let request = request(Method::GET, "/members/hashkv", body.into());
         let response = Client::new(self.dialer.clone())
@@ -107,11 +123,7 @@ impl EtcdPeer {
         let mut connection = timeout(REQUEST_TIMEOUT, Connection::open(&self.dialer, &self.url)).await??;
         let mut missing = Vec::new();
         for &id in ids {
-            // A `LeaseInternalRequest`.
-            let mut body = Vec::new();
-            prost::encoding::message::encode(1, &LeaseTimeToLiveRequest { id, keys: false }, &mut body);
-            let sent = connection.send(request(Method::POST, "/leases/internal", body), BODY_BYTES_MAX);
-            let response = timeout(REQUEST_TIMEOUT, sent).await??;
+            let response = ask_for_lease(&mut connection, id).await?;
             let status = response.status();
             if status == StatusCode::NOT_FOUND {
                 missing.push(id);
@@ -122,5 +134,21 @@ impl EtcdPeer {
             ensure!(status == StatusCode::OK || is_follower, "HTTP status {status}");
         }
         Ok(missing)
+    }
+}
+
+async fn ask_for_lease(connection: &mut Connection, id: i64) -> Result<Response<Bytes>> {
+    let deadline = Instant::now() + APPLY_TIMEOUT;
+    loop {
+        // A `LeaseInternalRequest`.
+        let mut body = Vec::new();
+        prost::encoding::message::encode(1, &LeaseTimeToLiveRequest { id, keys: false }, &mut body);
+        let sent = connection.send(request(Method::POST, "/leases/internal", body), BODY_BYTES_MAX);
+        let response = timeout(REQUEST_TIMEOUT, sent).await??;
+        // etcd waits only a second for its own applies.
+        if response.status() != StatusCode::REQUEST_TIMEOUT {
+            return Ok(response);
+        }
+        ensure!(Instant::now() < deadline, "it does not apply its log: let it catch up");
     }
 }

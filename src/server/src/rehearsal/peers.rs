@@ -162,7 +162,7 @@ async fn refused_senders(
             continue;
         };
         let remedy = "add that address to its certificate, give the address a name that the certificate has, or set \
-                      --peer-skip-client-san-verification";
+                      --experimental-peer-skip-client-san-verification (in etcd 3.7 without the prefix)";
         if separate.is_some() {
             report.note(format_args!(
                 "the member at {sender} may send a certificate that this command can't see. If it is not valid from \

@@ -112,7 +112,9 @@ fn check_settings(subject: &Subject, report: &mut Report) -> Option<(Dialer, Opt
         Ok(clients) => {
             errors.extend(tls::metrics_listeners(config, &clients).err());
             let expired = clients.and_then(|clients| clients.check_validity().err());
-            // Clients keep their connections to etcd, but must open new ones after the switch.
+            // Clients keep their connections to etcd, but must open new ones after the switch. They can't verify a
+            // generated certificate anyway.
+            let expired = expired.filter(|_| !config.client_tls.is_self_signed());
             obstacles.extend(expired.map(|error| format!("{error}: renew it, because clients will refuse it")));
         }
         Err(error) => errors.push(error),

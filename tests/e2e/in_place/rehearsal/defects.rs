@@ -84,7 +84,8 @@ impl Defect {
                 rehearse(site, victim, &["--force-new-cluster"]).assert_names("leave the other members")
             }
             Self::OutdatedUrl => {
-                let id = format!("{:x}", site.cluster.member_id(victim));
+                let header = site.cluster.status(victim).unwrap().header.unwrap();
+                let id = format!("{:x}", header.member_id);
                 let mut flags = site.cluster[victim].config.arguments().into_iter();
                 let own = flags
                     .rfind(|flag| flag.starts_with("--initial-advertise-peer-urls="))
