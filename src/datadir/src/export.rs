@@ -11,6 +11,7 @@ use quorate_etcdfile::Writer;
 use quorate_etcdfile::schema::{self, Lease, Tables};
 use quorate_raft::offline::{last_entry, replay};
 use quorate_store::{Applier, Error, Image, Store};
+use quorate_types::proto::etcdserverpb::AlarmType;
 use quorate_types::proto::quorate::{Ancestry, TableRecord};
 use quorate_types::{Revision, version};
 use quorate_wal::Wal;
@@ -50,6 +51,8 @@ fn suit_every_etcd(tables: &mut Tables) {
     for lease in &mut tables.leases {
         lease.remaining_secs = 0;
     }
+    // It is about our store and quota. etcd raises its own, but never disarms one.
+    tables.alarms.retain(|alarm| alarm.alarm() != AlarmType::Nospace);
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

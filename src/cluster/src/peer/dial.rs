@@ -22,7 +22,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use quorate_client::http::{Dial, DialError, Dialing};
 use quorate_runtime::tls::handshake_error::is_tls;
-use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions, explain};
+use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions, Trust, explain};
 use rustls::pki_types::{CertificateDer, ServerName};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -63,7 +63,24 @@ pub struct Dialer {
 impl Dialer {
     /// Loads the certificates that the settings name. Blocks.
     pub fn new(config: &Config) -> anyhow::Result<Self> {
-        let tls = match quorate_config::tls::peer_dialler(config) {
+        Self::with_options(config, quorate_config::tls::peer_dialler(config))
+    }
+
+    /// Accepts any certificate, because a member without peers need not trust its own. Not for secrets.
+    pub fn for_own_member(config: &Config) -> anyhow::Result<Self> {
+        let unverified = |options: ClientTlsOptions| ClientTlsOptions {
+            identity: options.identity,
+            trust: Trust::Anyone,
+            min_version: options.min_version,
+            max_version: options.max_version,
+            cipher_suites: options.cipher_suites,
+            ..ClientTlsOptions::default()
+        };
+        Self::with_options(config, quorate_config::tls::peer_dialler(config).map(unverified))
+    }
+
+    fn with_options(config: &Config, options: Option<ClientTlsOptions>) -> anyhow::Result<Self> {
+        let tls = match options {
             None => OnceCell::new(),
             Some(options) => {
                 let tls = ClientTls::load(options).context("load TLS certificates for connections to peers")?;

@@ -1,6 +1,7 @@
 //! What `to-etcd` would meet in the data of a running member, for a rehearsal.
 
 use quorate_store::Store;
+use quorate_types::proto::etcdserverpb::AlarmType;
 use serde::{Deserialize, Serialize};
 
 use super::room::{Room, SPARE_BYTES, mib, with_headroom};
@@ -17,6 +18,7 @@ pub struct WayBack {
     pub has_tenant_limits: bool,
     pub is_incomplete_standby: bool,
     pub is_quarantined: bool,
+    pub has_corrupt_alarm: bool,
 }
 
 impl WayBack {
@@ -30,6 +32,7 @@ impl WayBack {
             has_tenant_limits: store.limits() != Default::default(),
             is_incomplete_standby: store.standby().is_some_and(|standby| !standby.is_complete),
             is_quarantined,
+            has_corrupt_alarm: store.alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt),
         })
     }
 

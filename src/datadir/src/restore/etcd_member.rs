@@ -174,9 +174,12 @@ impl EtcdMember {
                 "{text} says that these data may be corrupt. Import the directory of a member that the alarm does not \
                  name. To accept these data, start etcd, run `etcdctl alarm disarm`, stop etcd, and import again"
             );
-            self.warnings.push(format!(
-                "{text} is not imported: the new cluster accepts writes up to its own quota"
-            ));
+            let result = match kind {
+                AlarmType::Corrupt => "writes, even if that alarm is the fence of an import",
+                AlarmType::Nospace | AlarmType::None => "writes up to its own quota",
+            };
+            self.warnings
+                .push(format!("{text} is not imported: the new cluster accepts {result}"));
         }
         Ok(())
     }

@@ -55,6 +55,8 @@ pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
         report.obstacle(
             "this member's data differ from the cluster's: disarm the CORRUPT alarm, so that it takes a copy",
         );
+    } else if way_back.has_corrupt_alarm {
+        report.obstacle("etcd would keep the CORRUPT alarm, and refuse writes: remove its cause, and disarm it");
     }
     if way_back.is_incomplete_standby {
         report.obstacle("this is a standby that has only a part of its source's data: let it load the rest");
@@ -101,7 +103,7 @@ async fn ask_member(config: &Config) -> Result<WayBack> {
         Contents::Ready(record) | Contents::Unverified(record) | Contents::Quarantined(record) => record.member,
         Contents::Removed(_) | Contents::Empty => bail!("the cluster has removed this member, so it has no way back"),
     };
-    let dialer = Dialer::new(config)?;
+    let dialer = Dialer::for_own_member(config)?;
     let mut errors = Vec::new();
     for url in config
         .initial_advertise_peer_urls
