@@ -129,17 +129,19 @@ fn refused_in_file(text: &str) -> Vec<String> {
         let at = document.root().and_then(|root| document.get(root, name));
         at.is_some_and(|at| matches!(document.node(at), Node::Text(_)))
     };
-    let sizes = TABLE
-        .iter()
-        .filter(|flag| matches!(flag.kind, Kind::IntSize | Kind::UintSize));
-    let refused = sizes.filter(|flag| !flag.is_own() && is_text(flag.name));
-    let refusal = |flag: &Flag| {
-        format!(
+    let refusal = |flag: &Flag| match flag.kind {
+        Kind::IntSize | Kind::UintSize => Some(format!(
             "etcd takes no unit in the configuration file's {}: give bytes",
             flag.name
-        )
+        )),
+        Kind::List => Some(format!(
+            "etcd takes only a list for the configuration file's {}: put it in [ ]",
+            flag.name
+        )),
+        _ => None,
     };
-    refused.map(refusal).collect()
+    let texts = TABLE.iter().filter(|flag| !flag.is_own() && is_text(flag.name));
+    texts.filter_map(refusal).collect()
 }
 
 /// The flags that only some of etcd 3.4 to 3.7 have, each with those minor versions.
@@ -187,6 +189,8 @@ mod tests {
         let refusals = refused_in_file("quota-backend-bytes: 8Gi\nmax-request-bytes: 9\nmemory-limit: 1Gi");
         let expected = "etcd takes no unit in the configuration file's quota-backend-bytes: give bytes";
         assert_eq!(refusals, [expected]);
+        assert_eq!(refused_in_file("log-outputs: stderr").len(), 1);
+        assert_eq!(refused_in_file("log-outputs: [stderr]"), [""; 0]);
     }
 
     #[test]

@@ -36,7 +36,7 @@ mod ports;
 mod publish;
 mod reclaim_memory;
 mod reexec;
-mod require_auth;
+pub(crate) mod require_auth;
 mod serve;
 mod shutdown;
 mod start_consensus;

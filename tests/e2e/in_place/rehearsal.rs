@@ -7,6 +7,8 @@ mod defects;
 mod healthy;
 mod site;
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use quorate_kit::{Config, Node, http, requires};
@@ -222,4 +224,49 @@ fn the_rehearsal_of_the_way_back_names_what_etcd_would_refuse() {
     launch_as(&mut node, &etcd(4).etcd);
     node.wait_ready();
     ctl.ok(&["put", "key", "1"]);
+}
+
+#[test]
+fn no_alarm_makes_etcd_read_only_after_a_rehearsed_way_back() {
+    requires!(Etcd(6));
+    let dir = TestDir::new();
+    let mut node = Node::start(Config::new(binary(), dir.path()));
+    // The actions and the alarms by their numbers.
+    let alarm = |node: &Node, action: u8, alarm: u8| {
+        let body = format!(r#"{{"action": {action}, "memberID": 7, "alarm": {alarm}}}"#);
+        let response = http::request(node.address(), "POST", "/v3/maintenance/alarm", &[], body.as_bytes());
+        assert_eq!(response.unwrap().status, 200);
+    };
+    let [activate, deactivate] = [1, 2];
+    let [nospace, corrupt] = [1, 2];
+    alarm(&node, activate, corrupt);
+    Rehearsal::of(&node, &[]).assert_names("CORRUPT alarm");
+    alarm(&node, deactivate, corrupt);
+    alarm(&node, activate, nospace);
+    Rehearsal::of(&node, &[]).assert_passed();
+    node.terminate();
+    revert(&node);
+    launch_as(&mut node, &etcd(6).etcd);
+    node.wait_ready();
+    node.etcdctl().ok(&["put", "key", "1"]);
+}
+
+#[test]
+fn files_that_the_member_could_not_open_are_obstacles() {
+    requires!(Etcd(5), Mounts, program("setpriv"));
+    let dir = TestDir::new();
+    let mut config = Config::new(etcd(5).etcd, dir.path());
+    config.wrapper = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"]
+        .map(Into::into)
+        .into();
+    let node = Node::start(config);
+    let log = dir.path().join("rotated.log");
+    fs::write(&log, "").unwrap();
+    // Root can write it only with a capability.
+    fs::set_permissions(&log, Permissions::from_mode(0o400)).unwrap();
+    let log_flag = format!("--log-outputs={}", log.display());
+    let added = [&log_flag, "--require-auth", "--root-password-file=missing"];
+    let rehearsal = Rehearsal::of(&node, &added.map(str::to_owned));
+    rehearsal.assert_names("open the log file");
+    rehearsal.assert_names("--root-password-file");
 }

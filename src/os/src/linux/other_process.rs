@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Gid, Uid, chroot, fchdir, geteuid};
-use rustix::thread::{self, LinkNameSpaceType};
+use rustix::thread::{self, CapabilitySet, LinkNameSpaceType};
 
 use super::cgroup;
 use crate::other_process::{Process, TcpConnection};
@@ -66,6 +66,8 @@ pub fn imitate_process(pid: u32) -> io::Result<()> {
         let ours = Path::new("/proc/self").join(name).metadata()?;
         Ok((theirs.dev(), theirs.ino()) == (ours.dev(), ours.ino()))
     };
+    // In another user namespace, capabilities count only for its own files.
+    let capabilities = is_shared("ns/user")?.then(|| effective_capabilities(&status)).flatten();
     if !is_shared("ns/net")? {
         let network = File::open(directory.join("ns/net"))?;
         thread::move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -76,9 +78,23 @@ pub fn imitate_process(pid: u32) -> io::Result<()> {
         chroot(".")?;
     }
     fchdir(&working_directory)?;
+    thread::set_keep_capabilities(capabilities.is_some())?;
     take_ids(&status)?;
+    if let Some(theirs) = capabilities {
+        let mut sets = thread::capabilities(None)?;
+        sets.permitted &= theirs;
+        sets.effective = sets.permitted;
+        thread::set_capabilities(None, sets)?;
+    }
     replace_environment(&variables);
     Ok(())
+}
+
+fn effective_capabilities(status: &str) -> Option<CapabilitySet> {
+    let bits = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
+    Some(CapabilitySet::from_bits_retain(
+        u64::from_str_radix(bits.trim(), 16).ok()?,
+    ))
 }
 
 fn take_ids(status: &str) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Rehearses the switch of a running etcd member, with the functions that its start would call.
 
+use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use quorate_cluster::peer::dial::Dialer;
 use quorate_config::{Config, tls};
 use quorate_datadir::convert::room::mib;
 use quorate_datadir::convert::{Trial, TrialResult};
+use quorate_runtime::logging::Output;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::tls::ServerTls;
 use quorate_types::{ClusterId, MemberId};
@@ -17,7 +19,7 @@ use super::report::Report;
 use super::subject::Subject;
 use super::{comparison, peers};
 use crate::access::authentication::Users;
-use crate::run::descriptors;
+use crate::run::{descriptors, require_auth};
 
 /// Starts, polls and an election, in election timeouts.
 const ELECTIONS_OF_OVERHEAD: u32 = 3;
@@ -48,6 +50,14 @@ pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
     trial.warnings().iter().for_each(|warning| report.note(warning));
     if let Err(error) = conversion::check_settings(config, &survey) {
         report.obstacle(format_args!("{error:#}"));
+    }
+    // A start reads this file only after the switch.
+    if let Some(file) = &config.root_password_file
+        && config.require_auth
+        && !trial.content.is_auth_enabled
+        && let Err(error) = require_auth::read_password(file)
+    {
+        report.obstacle(format_args!("Quorate would not serve: {error:#}"));
     }
 
     if survey.members.len() > 1 {
@@ -108,6 +118,7 @@ fn check_settings(subject: &Subject, report: &mut Report) -> Option<(Dialer, Opt
     let mut errors = Vec::new();
     errors.extend(descriptors::check(subject.open_files_max).err());
     errors.extend(Users::open(config).err());
+    errors.extend(config.log.outputs.iter().filter_map(|output| check_log(output).err()));
     match tls::client_listeners(config) {
         Ok(clients) => {
             errors.extend(tls::metrics_listeners(config, &clients).err());
@@ -125,6 +136,17 @@ fn check_settings(subject: &Subject, report: &mut Report) -> Option<(Dialer, Opt
     report.check(obstacles, "settings and certificates");
     subject.warnings.iter().for_each(|warning| report.note(warning));
     network
+}
+
+/// etcd has kept the file open, so its owner may have changed unnoticed.
+fn check_log(output: &Output) -> Result<()> {
+    if let Output::File(path) = output
+        && path.is_file()
+    {
+        let opened = File::options().append(true).open(path);
+        opened.with_context(|| format!("open the log file {}", path.display()))?;
+    }
+    Ok(())
 }
 
 fn memory_quota(plan: &Plan) -> String {

@@ -49,7 +49,7 @@ pub(super) async fn enable(member: &Arc<Member>, config: &Config) -> anyhow::Res
     Ok(())
 }
 
-fn read_password(file: &Path) -> anyhow::Result<Secret> {
+pub(crate) fn read_password(file: &Path) -> anyhow::Result<Secret> {
     // The value may be the password itself.
     ensure!(
         file.exists(),

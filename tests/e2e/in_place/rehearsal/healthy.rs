@@ -6,6 +6,7 @@ use std::process::Command;
 use quorate_kit::{Cluster, Config, Node, requires};
 
 use super::Rehearsal;
+use super::site::{peer_files, self_signed};
 use crate::concurrency;
 use crate::in_place::etcd;
 use crate::support::{TestDir, binary};
@@ -103,4 +104,23 @@ fn a_generated_certificate_may_have_expired() {
         format!("--key-file={}", key_file.display()),
     ];
     rehearse(&given).assert_names("renew it");
+}
+
+#[test]
+fn a_sole_member_need_not_trust_its_own_peer_certificate() {
+    let dir = TestDir::new();
+    let mut config = Config::new(binary(), dir.path());
+    for ((flag, path), text) in ["cert", "key"]
+        .iter()
+        .zip(peer_files(&config))
+        .zip(self_signed("127.0.0.1"))
+    {
+        fs::write(&path, text).unwrap();
+        config.extra.push(format!("--peer-{flag}-file={}", path.display()));
+    }
+    let url = format!("https://127.0.0.1:{}", config.peer_port);
+    config.initial_cluster = format!("{}={url}", config.name);
+    config.extra.push(format!("--listen-peer-urls={url}"));
+    config.extra.push(format!("--initial-advertise-peer-urls={url}"));
+    Rehearsal::of(&Node::start(config), &[]).assert_passed();
 }
