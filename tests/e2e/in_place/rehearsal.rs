@@ -218,6 +218,8 @@ fn the_rehearsal_of_the_way_back_names_what_etcd_would_refuse() {
     let quota = rehearsal.number_after("set --quota-backend-bytes=");
     node.config.extra = vec![format!("--quota-backend-bytes={quota}")];
     node.restart();
+    let both = ["--experimental-compaction-batch-limit=9", "--compaction-batch-limit=9"];
+    Rehearsal::of(&node, &both.map(str::to_owned)).assert_names("remove one");
     Rehearsal::of(&node, &[]).assert_passed();
     node.terminate();
     revert(&node);
@@ -269,4 +271,17 @@ fn files_that_the_member_could_not_open_are_obstacles() {
     let rehearsal = Rehearsal::of(&node, &added.map(str::to_owned));
     rehearsal.assert_names("open the log file");
     rehearsal.assert_names("--root-password-file");
+
+    let closed = dir.path().join("closed");
+    fs::create_dir(&closed).unwrap();
+    fs::set_permissions(&closed, Permissions::from_mode(0o500)).unwrap();
+    for flag in [
+        "--audit-log-output=closed/new/log",
+        "--log-outputs=new/log",
+        "--log-outputs=closed",
+    ] {
+        Rehearsal::of(&node, &[flag.to_owned()]).assert_names("open the log file");
+    }
+    Rehearsal::of(&node, &["--audit-log-output=new/log".to_owned()]).assert_passed();
+    assert!(!dir.path().join("new").exists());
 }

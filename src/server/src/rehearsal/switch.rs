@@ -1,6 +1,7 @@
 //! Rehearses the switch of a running etcd member, with the functions that its start would call.
 
-use std::fs::File;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use quorate_runtime::logging::Output;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::tls::ServerTls;
 use quorate_types::{ClusterId, MemberId};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::report::Report;
 use super::subject::Subject;
@@ -118,7 +120,10 @@ fn check_settings(subject: &Subject, report: &mut Report) -> Option<(Dialer, Opt
     let mut errors = Vec::new();
     errors.extend(descriptors::check(subject.open_files_max).err());
     errors.extend(Users::open(config).err());
-    errors.extend(config.log.outputs.iter().filter_map(|output| check_log(output).err()));
+    let is_rotated = config.log.rotation.is_some();
+    let logs = config.log.outputs.iter().map(|output| (output, is_rotated));
+    let logs = logs.chain(config.audit.iter().map(|audit| (&audit.output, true)));
+    errors.extend(logs.filter_map(|(output, is_rotated)| check_log(output, is_rotated).err()));
     match tls::client_listeners(config) {
         Ok(clients) => {
             errors.extend(tls::metrics_listeners(config, &clients).err());
@@ -138,15 +143,24 @@ fn check_settings(subject: &Subject, report: &mut Report) -> Option<(Dialer, Opt
     network
 }
 
-/// etcd has kept the file open, so its owner may have changed unnoticed.
-fn check_log(output: &Output) -> Result<()> {
-    if let Output::File(path) = output
-        && path.is_file()
-    {
-        let opened = File::options().append(true).open(path);
-        opened.with_context(|| format!("open the log file {}", path.display()))?;
-    }
-    Ok(())
+/// etcd keeps its file open, so it does not notice a new owner. Creates nothing.
+fn check_log(output: &Output, is_rotated: bool) -> Result<()> {
+    let Output::File(path) = output else {
+        return Ok(());
+    };
+    let path = Path::new(".").join(path);
+    let may_write = |path: &Path| accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from);
+    let result = if path.is_dir() {
+        Err(io::ErrorKind::IsADirectory.into())
+    } else if path.exists() {
+        may_write(&path)
+    } else {
+        // Only a rotated log gets its missing directories.
+        let mut directories = path.ancestors().skip(1);
+        let directory = directories.find(|directory| !is_rotated || directory.exists());
+        directory.map_or(Ok(()), may_write)
+    };
+    result.with_context(|| format!("open the log file {}", path.display()))
 }
 
 fn memory_quota(plan: &Plan) -> String {

@@ -1,6 +1,7 @@
 //! Rehearses `quoratectl to-etcd` for a running member of Quorate. Only that process can read its store, so it counts
 //! the pages of etcd's database, with the code that would write them.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -37,13 +38,18 @@ pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
     if oldest > newest {
         obstacles.push("no version of etcd has all of these flags: remove those that yours lacks".to_owned());
     }
+    for (flag, _) in &limiting {
+        let successor = flag.strip_prefix("experimental-");
+        if let Some(successor) = successor.filter(|name| portability::has_flag(&subject.flags, name)) {
+            obstacles.push(format!("etcd refuses --{flag} together with --{successor}: remove one"));
+        }
+    }
     report.check(
         obstacles,
-        format_args!("settings: etcd 3.{oldest} to 3.{newest} have these flags"),
+        format_args!("settings: flags of {}", etcd_versions(oldest..=newest)),
     );
     for (flag, minors) in limiting {
-        let (oldest, newest) = minors.into_inner();
-        report.note(format_args!("only etcd 3.{oldest} to 3.{newest} start with --{flag}"));
+        report.note(format_args!("--{flag} exists only in {}", etcd_versions(minors)));
     }
     let layout = Trial::layout_obstacles(&config.data_dir, wal_dir);
     layout
@@ -96,6 +102,11 @@ pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
         members => format!("Run it on each of the {members} members. Stop the clients before you stop any member."),
     });
     Ok(())
+}
+
+fn etcd_versions(minors: RangeInclusive<u32>) -> String {
+    let versions = Vec::from_iter(minors.map(|minor| format!("3.{minor}")));
+    format!("etcd {}", versions.join(", "))
 }
 
 async fn ask_member(config: &Config) -> Result<WayBack> {
