@@ -57,7 +57,7 @@ impl Defect {
         };
         match self {
             Self::Space => {
-                site.leave_free(victim, 200);
+                site.leave_free(victim, 100);
                 let rehearsal = rehearse(site, victim, &[]);
                 rehearsal.assert_names("beside the old files");
                 site.leave_free(victim, rehearsal.number_after("the conversion needs ") + 1);

@@ -74,7 +74,8 @@ impl Shape {
             memory_mib: *[None, Some(160), Some(512)].choose(random).unwrap(),
             certificates: *certificates.choose(random).unwrap(),
             has_wal_dir: random.random_bool(0.3),
-            compacts: random.random_bool(0.5),
+            // The progress notifications of etcd 3.4.23 overtake its events (etcd#15220).
+            compacts: random.random_bool(0.5) && minor > 4,
             flags: flags
                 .into_iter()
                 .flatten()
