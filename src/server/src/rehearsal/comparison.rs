@@ -17,7 +17,9 @@ use super::report::Report;
 const LAG_MAX: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Each round reads all databases. A compaction spoils at most the round that it meets.
-const ROUNDS_MAX: usize = 10;
+const ROUNDS_MIN: usize = 10;
+/// Short rounds go on for this long, because a client may compact several times a second.
+const COMPARISON_TIME: Duration = Duration::from_secs(60);
 /// Each lease takes a round trip.
 const CONNECTIONS_PER_MEMBER: usize = 8;
 
@@ -49,7 +51,11 @@ pub async fn check(trial: &Trial, members: &[EtcdPeer], report: &mut Report) {
 async fn compare_keys(members: &[EtcdPeer], mut newest: i64, mut compacted: i64) -> Result<i64> {
     let mut has_differed = false;
     let mut last = Vec::new();
-    for _ in 0..ROUNDS_MAX {
+    let deadline = Instant::now() + COMPARISON_TIME;
+    for round in 0.. {
+        if round >= ROUNDS_MIN && Instant::now() >= deadline {
+            break;
+        }
         // Some releases refuse the compacted revision itself. 0 stands for each member's newest.
         let revision = if newest > compacted { newest } else { 0 };
         let Some(hashes) = hashes(members, revision).await? else {
