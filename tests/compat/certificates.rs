@@ -161,8 +161,7 @@ async fn dialled_by_us(dir: &Path, cases: &[Case]) -> Vec<Result<(), String>> {
     let mut responses = Vec::new();
     for case in cases {
         let (ours, theirs) = tokio::io::duplex(64 * 1024);
-        let name = ServerName::try_from("127.0.0.1").unwrap();
-        let (response, _) = tokio::join!(tls.connect(name, Alpn::None, ours), case.server().accept(theirs));
+        let (response, _) = tokio::join!(tls.connect("127.0.0.1", Alpn::None, ours), case.server().accept(theirs));
         responses.push(response.map(drop).map_err(|error| explain(&error)));
     }
     responses

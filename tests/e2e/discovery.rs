@@ -2,6 +2,7 @@
 
 mod dns;
 mod proxies;
+mod resolvers;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,17 +24,22 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A real DNS server on an address of its own, and the `resolv.conf` that leads to it.
 struct Dns {
     server: Child,
+    address: String,
     resolv_conf: String,
 }
 
 impl Dns {
-    /// `records` are arguments of dnsmasq.
-    fn start(dir: &Path, records: &[String]) -> Self {
+    /// Ports cannot be chosen in resolv.conf, but all of 127.0.0.0/8 is local.
+    fn free_address() -> String {
         static SERVERS: AtomicU8 = AtomicU8::new(1);
         let number = SERVERS.fetch_add(1, Ordering::Relaxed);
         let [high, low] = (std::process::id() as u16).to_be_bytes();
-        // Ports cannot be chosen in resolv.conf, but all of 127.0.0.0/8 is local.
-        let address = format!("127.{}.{low}.{number}", 53 ^ (high & 0x0f));
+        format!("127.{}.{low}.{number}", 53 ^ (high & 0x0f))
+    }
+
+    /// `records` are arguments of dnsmasq.
+    fn start(dir: &Path, records: &[String]) -> Self {
+        let address = Self::free_address();
         let resolv_conf = dir.join("resolv.conf");
         fs::write(&resolv_conf, format!("nameserver {address}\nsearch test\n")).unwrap();
         let program = ["/usr/sbin/dnsmasq", "/usr/bin/dnsmasq"];
@@ -54,7 +60,11 @@ impl Dns {
             .spawn()
             .unwrap();
         let resolv_conf = resolv_conf.display().to_string();
-        Self { server, resolv_conf }
+        Self {
+            server,
+            address,
+            resolv_conf,
+        }
     }
 
     /// Lets a node use this server: it gets a mount namespace with its own `/etc/resolv.conf`.

@@ -189,6 +189,11 @@ impl Client {
         self.shared.pool.failure()
     }
 
+    /// Dials again for later requests. Behind a load balancer, they may then reach another member.
+    pub fn reconnect(&self) {
+        self.shared.pool.reconnect();
+    }
+
     /// Grows with each new connection. The client reconnects silently, so only this tells that two responses may have come
     /// from different processes.
     pub fn connections_opened(&self) -> u64 {

@@ -18,7 +18,6 @@ use hyper_util::rt::TokioIo;
 use quorate_runtime::error_chain::with_causes;
 use quorate_runtime::tls::{Alpn, ClientTls};
 use quorate_types::Url;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tonic::codegen::Service;
@@ -105,9 +104,8 @@ async fn socket_or_tunnel(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn 
 
 /// The certificate that the server at `url` shows, in DER. `None` if there is no connection or no certificate.
 pub async fn server_certificate(url: &Url, tls: &Arc<ClientTls>) -> Option<Vec<u8>> {
-    let name = ServerName::try_from(url.host.clone()).ok()?;
     let stream = socket_or_tunnel(url, None).await.ok()?;
-    let stream = tls.connect(name, Alpn::None, stream).await.ok()?;
+    let stream = tls.connect(&url.host, Alpn::None, stream).await.ok()?;
     let (_, session) = stream.get_ref();
     Some(session.peer_certificates()?.first()?.to_vec())
 }

@@ -7,6 +7,7 @@
 //! * [`http::Client`] sends HTTP/1.1 requests, for what is not in the v3 API.
 //! * [`v2::Client`] sends requests of the v2 API.
 //! * [`srv::endpoints`] finds the endpoints of a cluster in DNS.
+//! * [`tcp::connect`] connects to the first address of a host that responds.
 //!
 //! The client keeps a connection open to each endpoint and uses the open ones in turn (`pool`). A failed request is
 //! retried by the rules of etcd's own client (`retry`), so a write is never applied twice. The login is renewed when a
@@ -29,6 +30,7 @@ mod retry;
 mod socket;
 pub mod srv;
 mod status;
+pub mod tcp;
 pub mod v2;
 mod watch;
 

@@ -39,6 +39,7 @@ pub struct PooledChannel {
     pub channel: Channel,
     /// The endpoint's index, and which of its connections this is.
     id: (usize, u64),
+    opened_at: Instant,
 }
 
 type Links = Arc<watch::Sender<Vec<Link>>>;
@@ -115,6 +116,18 @@ impl Pool {
         });
     }
 
+    /// Replaces the open connections. One that is new stays, because its successor would have to wait.
+    pub fn reconnect(&self) {
+        let links = self.links.borrow().clone();
+        for link in links {
+            if let Link::Open(pooled) = link
+                && pooled.opened_at.elapsed() >= REDIAL_FIRST
+            {
+                self.evict(&pooled);
+            }
+        }
+    }
+
     /// Waits until all connections are open.
     #[cfg(test)]
     pub async fn all_open(&self) {
@@ -152,7 +165,8 @@ async fn maintain_connection(at: usize, target: Target, links: Links, opened: Ar
                 let id = (at, number);
                 // Before a request can use the connection.
                 opened.fetch_add(1, Ordering::Relaxed);
-                set(Link::Open(PooledChannel { channel, id }));
+                let opened_at = Instant::now();
+                set(Link::Open(PooledChannel { channel, id, opened_at }));
                 // A connection that was taken out of use may stay open, for example under a watch.
                 let mut links = links.subscribe();
                 let is_lost = |links: &Vec<Link>| !matches!(&links[at], Link::Open(pooled) if pooled.id == id);

@@ -3,12 +3,17 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_runtime::tls::{self, Alpn, ClientTls, explain};
 use quorate_types::Url;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
+
+use crate::tcp::{self, Resolver};
+
+/// The addresses of a host share it. Callers have their own timeouts, and most of those are shorter.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A failure to open a socket or to add TLS. The caller adds the name of the server.
 #[derive(Debug, thiserror::Error)]
@@ -22,8 +27,6 @@ pub enum DialError {
     HandshakeReset(io::Error),
     #[error(transparent)]
     SystemRoots(Box<tls::Error>),
-    #[error("{0:?} is no host name")]
-    ServerName(String),
     #[error("invalid host name")]
     HostHeader,
 }
@@ -36,7 +39,10 @@ pub async fn connect(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn Strea
             let host = if url.host.is_empty() { "localhost" } else { &url.host };
             let stream = match address {
                 Some(address) => TcpStream::connect((address, url.port)).await,
-                None => TcpStream::connect((host, url.port)).await,
+                None => {
+                    let deadline = tokio::time::Instant::now() + CONNECT_TIMEOUT;
+                    tcp::connect(&Resolver::System, host, url.port, None, deadline).await
+                }
             };
             let stream = stream.map_err(DialError::Socket)?;
             stream.set_nodelay(true).map_err(DialError::Socket)?;
@@ -60,8 +66,7 @@ pub async fn secure(
         Some(path) => path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
         None => url.host.clone(),
     };
-    let name = ServerName::try_from(name.clone()).map_err(|_| DialError::ServerName(name))?;
-    match tls.connect(name, protocol, io).await {
+    match tls.connect(&name, protocol, io).await {
         Ok(io) => Ok(Box::new(io)),
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Err(DialError::HandshakeReset(error)),
         Err(error) => Err(DialError::Transport(error)),

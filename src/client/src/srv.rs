@@ -1,25 +1,20 @@
 //! Endpoints from DNS: the SRV records `_etcd-client-ssl._tcp.DOMAIN` for https and `_etcd-client._tcp.DOMAIN` for
 //! http.
 
-use hickory_resolver::TokioResolver;
-use hickory_resolver::net::NetError;
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::rr::{Name, RData};
-use quorate_os::dns::{RESOLV_CONF, resolver_config};
+use std::net::IpAddr;
 
-/// A failed lookup, with the name that was looked up.
+use quorate_os::dns;
+
+/// A lookup without a target, with the name that was looked up.
 #[derive(Debug, thiserror::Error)]
 pub enum LookupError {
-    #[error("read {RESOLV_CONF}: {0}")]
-    Resolver(Box<NetError>),
-    #[error("lookup {0}: invalid domain name")]
-    InvalidName(String),
     #[error("lookup {0}: no such host")]
     NotFound(String),
     #[error("lookup {0}: the records name no target")]
     NoTarget(String),
+    /// Nobody knows whether the name has records.
     #[error("lookup {0}: {1}")]
-    Query(String, Box<NetError>),
+    Failed(String, String),
 }
 
 /// The lookups for both schemes have failed.
@@ -52,6 +47,14 @@ impl Target {
             format!("{host}:{port}")
         }
     }
+
+    /// The host with the final dot of its record, so that no resolver applies its search path.
+    pub fn absolute_host(&self) -> String {
+        match self.host.parse::<IpAddr>() {
+            Ok(_) => self.host.clone(),
+            Err(_) => format!("{}.", self.host),
+        }
+    }
 }
 
 /// The name of a service's records. `suffix`: the text of `--discovery-srv-name`, or empty.
@@ -64,32 +67,18 @@ pub fn record_name(service: &str, suffix: &str, domain: &str) -> String {
 
 /// Queries the name servers of `/etc/resolv.conf` for the targets of a name.
 pub async fn lookup(name: &str) -> Result<Vec<Target>, LookupError> {
-    let resolver = resolver().map_err(|error| LookupError::Resolver(error.into()))?;
-    // ASCII comes first, because the rules for international names refuse underscores.
-    let parsed = Name::from_ascii(name).or_else(|_| Name::from_utf8(name));
-    let parsed = parsed.map_err(|_| LookupError::InvalidName(name.to_owned()))?;
-    let found = resolver.srv_lookup(parsed).await.map_err(|error| {
-        if error.is_no_records_found() {
-            LookupError::NotFound(name.to_owned())
-        } else {
-            LookupError::Query(name.to_owned(), error.into())
-        }
+    let found = dns::services(name).await.map_err(|error| match error {
+        dns::Error::NotFound => LookupError::NotFound(name.to_owned()),
+        dns::Error::Failed(reason) => LookupError::Failed(name.to_owned(), reason),
     })?;
-    let target = |data: &RData| match data {
-        // The target "." says that the domain has no such service (RFC 2782).
-        RData::SRV(srv) if !srv.target.is_root() => Some(Target {
-            priority: srv.priority,
-            weight: srv.weight,
-            host: srv.target.to_ascii().trim_end_matches('.').to_owned(),
-            port: srv.port,
-        }),
-        _ => None,
-    };
-    let targets: Vec<_> = found
-        .answers()
-        .iter()
-        .filter_map(|record| target(&record.data))
-        .collect();
+    // The target "." says that the domain has no such service (RFC 2782).
+    let offered = found.into_iter().filter(|service| service.target != ".");
+    let targets = Vec::from_iter(offered.map(|service| Target {
+        priority: service.priority,
+        weight: service.weight,
+        host: service.target.trim_end_matches('.').to_owned(),
+        port: service.port,
+    }));
     if targets.is_empty() {
         Err(LookupError::NoTarget(name.to_owned()))
     } else {
@@ -97,20 +86,15 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, LookupError> {
     }
 }
 
-fn resolver() -> Result<TokioResolver, NetError> {
-    let (config, options) = resolver_config()?;
-    let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-    builder.with_options(options).build()
-}
-
 /// The endpoints of a cluster, as `--discovery-srv` and `--discovery-srv-name` name it, in the order in which a client
 /// should try them. Fails if DNS has none.
 pub async fn endpoints(domain: &str, suffix: &str) -> Result<Vec<String>, NoEndpoints> {
     let urls = async |scheme: &str, service: &str| {
         let targets = sort_targets(lookup(&record_name(service, suffix, domain)).await?, rand::random);
-        let urls = targets
-            .iter()
-            .map(|target| format!("{scheme}://{}", target.authority()));
+        let urls = targets.into_iter().map(|target| {
+            let host = target.absolute_host();
+            format!("{scheme}://{}", Target { host, ..target }.authority())
+        });
         Ok(urls.collect::<Vec<_>>())
     };
     match (

@@ -74,6 +74,8 @@ pub enum Error {
     NothingToForce(PathBuf),
     #[error("--suspend-start: this member stays down while a restore or a recovery replaces the cluster's data")]
     Suspended,
+    #[error("without these settings of the configuration file, this member could found a cluster of its own: {0}")]
+    MisplacedKeys(String),
 }
 
 // Not derived, because the text above already contains that of the cause.
@@ -157,6 +159,10 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         found => found? == Contents::Empty,
     };
     let decided = match is_new {
+        // A member with data needs no bootstrap settings, and etcd has started with the same file.
+        true if !config.misplaced_bootstrap_keys.is_empty() => {
+            return Err(Error::MisplacedKeys(config.misplaced_bootstrap_keys.join("; ")));
+        }
         true if is_auto => {
             auto::check(config, sources)?;
             // On Kubernetes all members share their flags with the survivor.

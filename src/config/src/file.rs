@@ -10,6 +10,7 @@ use quorate_runtime::text_file;
 use super::Exit;
 use super::experimental_flags::{Renamed, Successor};
 use super::flags::{FileKey, Flag, TABLE};
+use super::misplaced_keys;
 use super::settings::{SettingSource, Settings};
 use super::value::{Kind, Value, unique};
 use super::yaml::{Document, Node};
@@ -30,8 +31,26 @@ pub(super) fn key_path(flag: &Flag) -> String {
     }
 }
 
-/// Reads the file at `path` into `settings`. Unknown keys are ignored, as in etcd, and returned.
-pub(super) fn read_file(settings: &mut Settings, path: &Path, notices: &mut Vec<Record>) -> Result<Vec<String>, Exit> {
+/// The value of a flag, if the file has it in its place.
+pub(super) fn node_of(flag: &Flag, document: &Document, root: usize) -> Option<usize> {
+    match flag.file {
+        FileKey::Nowhere => None,
+        FileKey::Same => document.get(root, flag.name),
+        FileKey::At(path) => path.iter().try_fold(root, |at, key| document.get(at, key)),
+    }
+}
+
+/// The keys that no setting has read.
+#[derive(Default)]
+pub(super) struct Unread {
+    /// They are ignored, as in etcd.
+    pub unknown: Vec<String>,
+    /// See [`misplaced_keys`].
+    pub misplaced: Vec<String>,
+}
+
+/// Reads the file at `path` into `settings`.
+pub(super) fn read_file(settings: &mut Settings, path: &Path, notices: &mut Vec<Record>) -> Result<Unread, Exit> {
     let shown = path.display();
     let text = text_file::read(path).map_err(|error| match error.kind() {
         ErrorKind::InvalidData => Exit::refused(format_args!("read {shown}: {error}")),
@@ -53,7 +72,7 @@ enum Problem {
     Value(String),
 }
 
-fn read_text(settings: &mut Settings, text: &str, notices: &mut Vec<Record>) -> Result<Vec<String>, Problem> {
+fn read_text(settings: &mut Settings, text: &str, notices: &mut Vec<Record>) -> Result<Unread, Problem> {
     let document = Document::parse(text).map_err(Problem::Other)?;
     // etcd starts with such a file, so this is no error.
     for cause in &document.ignored {
@@ -62,11 +81,11 @@ fn read_text(settings: &mut Settings, text: &str, notices: &mut Vec<Record>) -> 
         );
     }
     let Some(root) = document.root() else {
-        return Ok(Vec::new());
+        return Ok(Unread::default());
     };
     match document.node(root) {
         Node::Map(_) => {}
-        Node::Null => return Ok(Vec::new()),
+        Node::Null => return Ok(Unread::default()),
         other => {
             return Err(Problem::Other(format!(
                 "expected a mapping of settings, found {}",
@@ -84,11 +103,7 @@ fn read_text(settings: &mut Settings, text: &str, notices: &mut Vec<Record>) -> 
         }
     }
     for (index, flag) in TABLE.iter().enumerate() {
-        let at = match flag.file {
-            FileKey::Nowhere => None,
-            FileKey::Same => document.get(root, flag.name),
-            FileKey::At(path) => path.iter().try_fold(root, |at, key| document.get(at, key)),
-        };
+        let at = node_of(flag, &document, root);
         let Some(at) = at.filter(|at| *document.node(*at) != Node::Null) else {
             continue;
         };
@@ -101,7 +116,8 @@ fn read_text(settings: &mut Settings, text: &str, notices: &mut Vec<Record>) -> 
         .renamed
         .extend(unknown.iter().filter_map(|key| renamed_key(&document, root, key)));
     unknown.retain(|key| settings.renamed.iter().all(|renamed| renamed.name != *key));
-    Ok(unknown)
+    let misplaced = misplaced_keys::find(&document, root);
+    Ok(Unread { unknown, misplaced })
 }
 
 /// With an invalid value the key counts as unknown, as in etcd 3.7, so it does not prevent the start.

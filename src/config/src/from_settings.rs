@@ -83,6 +83,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         convert_without: list::items(&settings.text("convert-without"))
             .map(str::to_owned)
             .collect(),
+        misplaced_bootstrap_keys: Vec::new(),
         is_suspended: settings.bool("suspend-start") && !is_forced_by_name(settings),
         expected_cluster: expected_cluster(settings)?,
         superseded: superseded(settings)?,

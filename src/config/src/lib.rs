@@ -25,6 +25,7 @@ mod feature_gates;
 mod file;
 mod flags;
 mod from_settings;
+mod misplaced_keys;
 pub mod portability;
 mod settings;
 mod start_record;
@@ -160,6 +161,8 @@ pub struct Config {
     pub convert_without: Vec<String>,
     /// `--suspend-start`, unless `--force-new-cluster-member` names this member
     pub is_suspended: bool,
+    /// For each bootstrap setting that the configuration file has in a wrong place, where it belongs.
+    pub misplaced_bootstrap_keys: Vec<String>,
     /// `--expect-cluster-id`: the only cluster that this member may be in
     pub expected_cluster: Option<ClusterId>,
     /// `--restored-cluster-id` and `--superseded-lineages`
@@ -432,13 +435,17 @@ pub fn load(
             let text = "loaded server configuration, other configuration command line flags and environment \
                         variables will be ignored if provided";
             notices.push(Record::new(Level::Info, text).field("path", path.display().to_string()));
-            read.and_then(|unknown| {
+            read.and_then(|file::Unread { unknown, misplaced }| {
                 if !unknown.is_empty() {
                     let text = "the configuration file has unknown keys; they are ignored";
                     notices.push(Record::new(Level::Warn, text).field("keys", unknown));
                 }
                 experimental_flags::apply(&mut settings, &mut notices);
-                from_settings::config(&settings, settings::Mode::File, &mut notices)
+                let config = from_settings::config(&settings, settings::Mode::File, &mut notices)?;
+                Ok(Config {
+                    misplaced_bootstrap_keys: misplaced,
+                    ..config
+                })
             })
         }
         None => args::read_env(&mut settings, &env, &mut notices).and_then(|()| {

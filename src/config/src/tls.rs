@@ -92,14 +92,14 @@ pub fn peer_listeners(config: &Config) -> anyhow::Result<Option<Arc<ServerTls>>>
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reloads changed certificate files. Never returns.
-pub async fn follow(listeners: Vec<Arc<ServerTls>>) {
+pub async fn follow(certificates: quorate_runtime::tls::Certificates) {
     let mut looks = interval(REFRESH_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        let listeners = listeners.clone();
+        let certificates = certificates.clone();
         // The task fails only when the runtime is shutting down.
-        let _ = tokio::task::spawn_blocking(move || listeners.iter().for_each(|tls| tls.refresh())).await;
+        let _ = tokio::task::spawn_blocking(move || certificates.iter().for_each(|(_, tls)| tls.refresh())).await;
     }
 }
 

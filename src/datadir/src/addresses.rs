@@ -1,7 +1,7 @@
 //! Compares lists of URLs that may contain host names or IP addresses.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use quorate_types::Url;
@@ -16,7 +16,10 @@ pub type Resolve<'a> = &'a dyn Fn(&str) -> io::Result<Vec<IpAddr>>;
 
 /// Resolves a name with the system's resolver. Blocks.
 pub fn system_resolve(host: &str) -> io::Result<Vec<IpAddr>> {
-    Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect())
+    Ok(quorate_os::hosts::resolve(host, 0)?
+        .iter()
+        .map(SocketAddr::ip)
+        .collect())
 }
 
 /// The reason why two lists of URLs are not known to be equal. The texts are etcd's.

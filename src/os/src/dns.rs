@@ -1,67 +1,168 @@
-//! The system's name servers, and the names of an address.
+//! DNS queries that the C library cannot make, in the way of Go's resolver, because etcd uses that one.
+//!
+//! ```text
+//! name ─► candidates from the search path ─► each attempt ─► each server, in the order of resolv.conf
+//! ```
+//!
+//! The first server that responds with records, or says that there are none, decides about a candidate. hickory's own
+//! resolver queries two servers at once, although a later one may lack the private zone.
 
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use hickory_resolver::config::{ResolverConfig, ResolverOpts, ServerOrderingStrategy};
+use hickory_resolver::config::{ResolverConfig, ResolverOpts};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::xfer::FirstAnswer;
-use hickory_resolver::net::{DnsHandle, NetError};
-use hickory_resolver::proto::op::{DnsRequestOptions, Query};
-use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
+use hickory_resolver::net::{DnsError, DnsHandle, NetError, NoRecords};
+use hickory_resolver::proto::op::{DnsRequestOptions, Query, ResponseCode};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
 
+use crate::hosts;
+
 pub const RESOLV_CONF: &str = "/etc/resolv.conf";
-const HOSTS: &str = "/etc/hosts";
+/// Go and the C library ignore further servers.
+const SERVERS_MAX: usize = 3;
 
 pub type ConfigResult = Result<(ResolverConfig, ResolverOpts), NetError>;
 
-/// Reads [`RESOLV_CONF`], or on macOS the system configuration. Only Linux defaults to a name server on localhost.
-pub fn resolver_config() -> ConfigResult {
-    crate::sys::resolver_config()
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// A server has said so.
+    #[error("no such host")]
+    NotFound,
+    /// Nobody knows whether there are records.
+    #[error("{0}")]
+    Failed(String),
 }
 
-/// All names of an address, as Go's resolver finds them: those in `/etc/hosts`, or else its PTR records. The C library
-/// returns only the first.
+/// The content of an SRV record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Service {
+    pub priority: u16,
+    pub weight: u16,
+    /// Ends with a dot.
+    pub target: String,
+    pub port: u16,
+}
+
+/// The SRV records of a name. There is at least one.
+pub async fn services(name: &str) -> Result<Vec<Service>, Error> {
+    // ASCII comes first, because the rules for international names refuse underscores.
+    let parsed = Name::from_ascii(name).or_else(|_| Name::from_utf8(name));
+    let parsed = parsed.map_err(|_| Error::Failed("invalid domain name".to_owned()))?;
+    let service = |data| match data {
+        RData::SRV(srv) => Some(Service {
+            priority: srv.priority,
+            weight: srv.weight,
+            target: srv.target.to_ascii(),
+            port: srv.port,
+        }),
+        _ => None,
+    };
+    let found = lookup(&parsed, RecordType::SRV).await?;
+    Ok(found.into_iter().filter_map(service).collect())
+}
+
+/// All names of an address: those in `/etc/hosts`, or else its PTR records. The C library returns only the first.
 pub async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
-    let hosts = std::fs::read(HOSTS).unwrap_or_default();
-    let names = names_in_hosts(&String::from_utf8_lossy(&hosts), address);
+    let names = hosts::listed_names(address);
     if !names.is_empty() {
         return Ok(names);
     }
-    pointer_records(address).await.map_err(io::Error::other)
-}
-
-fn names_in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
-    let mut names = Vec::new();
-    for line in hosts.lines() {
-        let entry = line.split('#').next().unwrap_or_default();
-        let mut words = entry.split_whitespace();
-        let listed = words.next().and_then(|word| word.parse::<IpAddr>().ok());
-        if listed.map(|listed| listed.to_canonical()) == Some(address) {
-            names.extend(words.map(str::to_owned));
-        }
-    }
-    names
-}
-
-/// Queries the servers directly, because hickory's resolver calls all of 127.0.0.0/8 `localhost`.
-async fn pointer_records(address: IpAddr) -> Result<Vec<String>, NetError> {
-    let (config, mut options) = resolver_config()?;
-    // A later server may lack the private zone, and respond first.
-    options.num_concurrent_reqs = 1;
-    options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
-    let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
-    let servers = config.name_servers().iter().cloned();
-    let pool = NameServerPool::from_config(servers, context, TokioRuntimeProvider::default());
-    let query = Query::query(Name::from(address), RecordType::PTR);
-    let response = pool.lookup(query, DnsRequestOptions::default()).first_answer().await?;
-    let name = |record: &Record| match &record.data {
+    let name = |data| match data {
         RData::PTR(name) => Some(name.to_ascii()),
         _ => None,
     };
-    Ok(response.answers.iter().filter_map(name).collect())
+    let found = lookup(&Name::from(address), RecordType::PTR).await;
+    Ok(found.map_err(io::Error::other)?.into_iter().filter_map(name).collect())
+}
+
+async fn lookup(name: &Name, kind: RecordType) -> Result<Vec<RData>, Error> {
+    let unreadable = |error: NetError| Error::Failed(format!("read {RESOLV_CONF}: {error}"));
+    let (config, options) = crate::sys::resolver_config().map_err(unreadable)?;
+    let candidates = candidates(name, &config, options.ndots);
+    let servers = Servers::new(&config, options).map_err(unreadable)?;
+    let mut error = Error::NotFound;
+    for candidate in candidates {
+        match servers.query(Query::query(candidate, kind)).await {
+            Ok(records) => return Ok(records),
+            Err(Error::NotFound) => {}
+            // It outranks the absence of other candidates, because this one may have the records.
+            Err(failed) => error = failed,
+        }
+    }
+    Err(error)
+}
+
+/// The absolute names that `name` may stand for, in the order in which they are tried.
+fn candidates(name: &Name, config: &ResolverConfig, ndots: usize) -> Vec<Name> {
+    if name.is_fqdn() {
+        return vec![name.clone()];
+    }
+    let search = match config.search() {
+        [] => Vec::from_iter(config.domain()),
+        search => Vec::from_iter(search),
+    };
+    let domains = search.into_iter().filter(|domain| !domain.is_root());
+    let mut names = Vec::from_iter(domains.filter_map(|domain| name.clone().append_domain(domain).ok()));
+    let mut itself = name.clone();
+    itself.set_fqdn(true);
+    let has_enough_dots = name.iter().len() > ndots;
+    names.insert(if has_enough_dots { 0 } else { names.len() }, itself);
+    names
+}
+
+struct Servers {
+    /// A pool for each server, because a pool of several shares one timeout and stops at a refusal.
+    pools: Vec<(IpAddr, NameServerPool<TokioRuntimeProvider>)>,
+    attempts: usize,
+}
+
+impl Servers {
+    fn new(config: &ResolverConfig, mut options: ResolverOpts) -> Result<Self, NetError> {
+        options.timeout = options.timeout.max(Duration::from_secs(1));
+        let attempts = options.attempts.max(1);
+        let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
+        let pools = config.name_servers().iter().take(SERVERS_MAX).map(|server| {
+            let context = Arc::clone(&context);
+            let pool = NameServerPool::from_config([server.clone()], context, TokioRuntimeProvider::default());
+            (server.ip, pool)
+        });
+        let pools = pools.collect();
+        Ok(Self { pools, attempts })
+    }
+
+    async fn query(&self, query: Query) -> Result<Vec<RData>, Error> {
+        let mut failure = "there is no name server".to_owned();
+        for _ in 0..self.attempts {
+            for (address, pool) in &self.pools {
+                let response = pool.lookup(query.clone(), DnsRequestOptions::default());
+                let reason = match response.first_answer().await {
+                    Ok(response) => {
+                        let answers = response.answers.iter();
+                        let wanted = answers.filter(|record| record.record_type() == query.query_type());
+                        let records = Vec::from_iter(wanted.map(|record| record.data.clone()));
+                        return Some(records).filter(|found| !found.is_empty()).ok_or(Error::NotFound);
+                    }
+                    Err(NetError::Dns(DnsError::NoRecordsFound(empty))) if is_referral(&empty) => {
+                        "lame referral".to_owned()
+                    }
+                    Err(NetError::Dns(DnsError::NoRecordsFound(_))) => return Err(Error::NotFound),
+                    Err(error) => error.to_string(),
+                };
+                failure = format!("name server {address}: {reason}");
+            }
+        }
+        Err(Error::Failed(failure))
+    }
+}
+
+/// A server without recursion names other servers, and says nothing about the name itself.
+fn is_referral(empty: &NoRecords) -> bool {
+    empty.response_code == ResponseCode::NoError && empty.ns.is_some() && empty.soa.is_none()
 }
 
 #[cfg(test)]
@@ -69,9 +170,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_line_and_alias_of_an_address_counts() {
-        let hosts = "10.0.0.1 a\ta.example # b\r\n#10.0.0.1 c\n10.0.0.11 d\n\n ::ffff:10.0.0.1 e\n";
-        let names = names_in_hosts(hosts, [10, 0, 0, 1].into());
-        assert_eq!(names, ["a", "a.example", "e"]);
+    fn the_number_of_dots_decides_whether_the_search_path_comes_first() {
+        let name = |text| Name::from_ascii(text).unwrap();
+        let config = ResolverConfig::from_parts(None, vec![name("a.test"), name("b.test")], Vec::new());
+        for (text, ndots, expected) in [
+            ("kv.corp", 1, "kv.corp. kv.corp.a.test. kv.corp.b.test."),
+            ("kv.corp", 2, "kv.corp.a.test. kv.corp.b.test. kv.corp."),
+            ("kv.corp.", 5, "kv.corp."),
+        ] {
+            let found = Vec::from_iter(candidates(&name(text), &config, ndots).iter().map(Name::to_ascii));
+            assert_eq!(found.join(" "), expected);
+        }
     }
 }

@@ -12,9 +12,9 @@
 //! * [`signals`]: the signals that this process ignores.
 //! * [`systemd`]: the sockets for notifications and for the journal.
 //! * [`nss`]: host name lookups of statically linked programs.
-//! * `dns`: the system's name servers, and the names of an address.
+//! * `dns`: SRV records, and the names of an address.
 //!
-//! [`atomic_file`] replaces files, in the same way on every system.
+//! [`atomic_file`] replaces files and [`hosts`] resolves host names, in the same way on every system.
 //!
 //! The other modules state the contracts. `linux` and `portable` implement the same functions, and the build selects one of
 //! them. On Linux the tests run against both.
@@ -30,6 +30,7 @@ pub mod clock;
 pub mod dns;
 pub mod exec;
 pub mod fs;
+pub mod hosts;
 pub mod machine;
 pub mod nss;
 pub mod other_process;

@@ -99,6 +99,7 @@ fn secure_discovery_trusts_only_certificates_of_the_domain() {
     let domains = [("host.test", true), ("domain.test", true), ("ost.test", false)];
     let mut records = vec!["--address=/a.host.test/127.0.0.1".to_owned()];
     records.extend(domains.map(|(domain, _)| format!("--srv-host=_etcd-client-ssl._tcp.{domain},a.host.test,{port}")));
+    records.push("--srv-host=_etcd-client._tcp.plain.test,a.host.test,1".to_owned());
     let dns = Dns::start(dir.path(), &records);
     let wrapper = dns.serves(node.config.clone()).wrapper;
     let run = |line: &str| {
@@ -113,6 +114,8 @@ fn secure_discovery_trusts_only_certificates_of_the_domain() {
     until("insecure discovery to work", WAIT_TIMEOUT, || {
         run("get key --discovery-srv=ost.test").ok()
     });
+    let refusal = run("endpoint health --discovery-srv=plain.test --insecure-discovery=false").unwrap_err();
+    assert!(refusal.contains("no https endpoint"), "{refusal}");
     for (domain, is_trusted) in domains {
         for line in [
             format!("get key --discovery-srv={domain} --insecure-discovery=false"),

@@ -36,6 +36,8 @@ fn entry_matches(entry: &str, server: &Url) -> bool {
         return pattern.parse() == Ok(address);
     }
     let host = server.host.to_ascii_lowercase();
+    // Unlike in Go, because endpoints from SRV records have a final dot, and nobody lists them so.
+    let [host, pattern] = [&host, pattern].map(|name| name.trim_end_matches('.'));
     match pattern.strip_prefix("*.").or(pattern.strip_prefix('.')) {
         Some(domain) => host.ends_with(&format!(".{domain}")),
         None => host == pattern || host.ends_with(&format!(".{pattern}")),
@@ -56,7 +58,7 @@ mod tests {
             ),
             ("*", "kv.test:1 192.0.2.1:1", ""),
             ("x, KV.test", "kv.test:1 a.Kv.test:2", "akv.test:1"),
-            (".kv.test", "a.kv.test:1", "kv.test:1"),
+            (".kv.test", "a.kv.test:1 a.kv.test.:1", "kv.test:1"),
             ("*.kv.test:1", "a.kv.test:1", "kv.test:1 a.kv.test:2"),
             ("192.0.2.0/25", "192.0.2.9:1", "192.0.2.200:1 kv.test:1"),
             ("192.0.2.1:1,2.2", "192.0.2.1:1", "192.0.2.1:2 192.0.2.2:1"),

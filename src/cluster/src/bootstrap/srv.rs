@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use quorate_client::srv::{Target, record_name};
+use quorate_client::srv::{LookupError, Target, record_name};
 use quorate_runtime::tls::is_in_domain;
 use quorate_types::{Scheme, Url};
 use tracing::{info, warn};
@@ -29,7 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the targets of an SRV name.
-pub type Lookup<'a> = &'a dyn Fn(&str) -> Result<Vec<Target>, String>;
+pub type Lookup<'a> = &'a dyn Fn(&str) -> Result<Vec<Target>, LookupError>;
 
 /// The result of the SRV queries.
 #[derive(Default)]
@@ -115,7 +115,8 @@ fn wait_until_listed(
     }
 }
 
-/// Queries the records of both schemes once. Fails only if this member's own URLs have no address.
+/// Queries the records of both schemes once. Fails if this member's own URLs have no address, or if no name server
+/// responds for a scheme that it advertises.
 pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_>) -> Result<SrvMembers, Error> {
     let mut ours = BTreeMap::new();
     for url in &config.initial_advertise_peer_urls {
@@ -125,7 +126,7 @@ pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_
     let advertises = |scheme| ours.values().any(|url| url.scheme == scheme);
     let uses_both = advertises(Scheme::Https) && advertises(Scheme::Http);
     let mut response = SrvMembers::default();
-    let all = records(srv, lookup, &mut response.reasons);
+    let all = records(srv, lookup, &advertises, &mut response)?;
     let (repeated, records): (Vec<_>, Vec<_>) = all
         .iter()
         .cloned()
@@ -141,7 +142,8 @@ pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_
         let name = &record.name;
         let url = record.url();
         response.warnings.extend(unverified(config, srv, record));
-        match address(resolve, &record.target.host, record.target.port).map(|address| ours.get(&address)) {
+        let found = address(resolve, &record.target.absolute_host(), record.target.port);
+        match found.map(|address| ours.get(&address)) {
             Err(reason) => response.unresolved.push(format!("{name} names {url}: {reason}")),
             Ok(Some(own)) if own.scheme != record.scheme => response.reasons.push(format!(
                 "bootstrap at {url} from DNS for {} has scheme mismatch with expected peer {own}",
@@ -184,7 +186,12 @@ fn service(scheme: Scheme) -> &'static str {
 }
 
 /// The records of both schemes, in an order that is the same for all members.
-fn records(srv: &Srv, lookup: Lookup<'_>, reasons: &mut Vec<String>) -> Vec<Record> {
+fn records(
+    srv: &Srv,
+    lookup: Lookup<'_>,
+    advertises: &dyn Fn(Scheme) -> bool,
+    response: &mut SrvMembers,
+) -> Result<Vec<Record>, Error> {
     let mut records = Vec::new();
     for scheme in [Scheme::Https, Scheme::Http] {
         let service = service(scheme);
@@ -198,10 +205,20 @@ fn records(srv: &Srv, lookup: Lookup<'_>, reasons: &mut Vec<String>) -> Vec<Reco
                     target,
                 }));
             }
-            Err(reason) => reasons.push(format!("error querying DNS SRV records for _{service} {reason}")),
+            Err(error) => {
+                let reason = format!("error querying DNS SRV records for _{service} {error}");
+                match error {
+                    // The records of the other scheme alone would found a part of the cluster.
+                    LookupError::Failed(..) if advertises(scheme) => return Err(Error::NoRecords(reason)),
+                    // Some name servers fail for every name that they lack, and etcd starts with them.
+                    LookupError::Failed(..) => response.warnings.push(reason.clone()),
+                    LookupError::NotFound(_) | LookupError::NoTarget(_) => {}
+                }
+                response.reasons.push(reason);
+            }
         }
     }
-    records
+    Ok(records)
 }
 
 /// With the system's roots, a certificate proves only the name that DNS has chosen.
@@ -234,12 +251,13 @@ fn not_listed(config: &Config, response: SrvMembers) -> Error {
 
 /// As Go chooses it: an IPv4 address, if there is one.
 fn address(resolve: Resolve<'_>, host: &str, port: u16) -> Result<SocketAddr, String> {
+    let name = host.trim_end_matches('.');
     let found = match host.parse::<IpAddr>() {
         Ok(address) => vec![address],
-        Err(_) => resolve(host).map_err(|error| format!("lookup {host}: {error}"))?,
+        Err(_) => resolve(host).map_err(|error| format!("lookup {name}: {error}"))?,
     };
     let chosen = found.iter().find(|address| address.is_ipv4()).or(found.first());
-    let chosen = chosen.ok_or_else(|| format!("lookup {host}: no such host"))?;
+    let chosen = chosen.ok_or_else(|| format!("lookup {name}: no such host"))?;
     Ok(SocketAddr::new(*chosen, port))
 }
 

@@ -22,7 +22,7 @@ fn prepare_with(root: &Path, args: &[&str], peers: &MockPeers) -> Result<Prepare
     let args: Vec<_> = [data_dir.as_str()].into_iter().chain(args.iter().copied()).collect();
     let sources = Sources {
         resolve: &nowhere,
-        lookup: &|name| Err(format!("lookup {name}: no such host")),
+        lookup: &|name| Err(quorate_client::srv::LookupError::NotFound(name.to_owned())),
         discovery: &|_| Err(discovery::Error::SizeNotFound("token".to_owned())),
         peers,
         publish_peer_status: &|_| {},

@@ -10,8 +10,6 @@
 //!
 //! Only the URL's scheme decides about TLS: there is no fallback to plaintext.
 
-mod tcp;
-
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -21,9 +19,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_client::http::{Dial, DialError, Dialing};
+use quorate_client::tcp;
 use quorate_runtime::tls::handshake_error::is_tls;
 use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions, Trust, explain};
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::CertificateDer;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
@@ -31,7 +30,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tracing::warn;
 
-pub use self::tcp::Resolver;
+pub use quorate_client::tcp::Resolver;
 
 use quorate_config::{Config, SET_MEMBER_LOCAL_ADDR};
 
@@ -105,6 +104,11 @@ impl Dialer {
         }
     }
 
+    /// `None` without TLS settings, until a URL has needed TLS.
+    pub fn tls(&self) -> Option<Arc<ClientTls>> {
+        self.tls.get().cloned()
+    }
+
     /// Replaces the source of addresses.
     pub fn with_resolver(self, names: Resolver) -> Self {
         Self { names, ..self }
@@ -135,7 +139,7 @@ impl Dialer {
         let handshake = async {
             let tls = self.tls.get_or_try_init(load_default).await?;
             let stream = tls
-                .connect(server_name(url)?, Alpn::None, self.socket(url).await?)
+                .connect(server_name(url), Alpn::None, self.socket(url).await?)
                 .await?;
             let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             leaf.cloned().ok_or_else(|| io::Error::other("it has no certificate"))
@@ -162,7 +166,7 @@ impl Dialer {
             return Ok(stream);
         }
         let tls = self.tls.get_or_try_init(load_default).await?;
-        let stream = tls.connect(server_name(url)?, alpn, stream).await?;
+        let stream = tls.connect(server_name(url), alpn, stream).await?;
         Ok(Box::new(TlsErrorContext {
             url: url.clone(),
             stream,
@@ -208,18 +212,13 @@ async fn load_default() -> io::Result<Arc<ClientTls>> {
 
 /// The name that the certificate must be valid for. For a unix socket that is the host part of its URL, or `localhost`
 /// if that part is empty.
-fn server_name(url: &Url) -> io::Result<ServerName<'static>> {
-    let name = if url.scheme.is_unix() {
-        let authority = url.host.split('/').next().unwrap_or_default();
-        let host = authority.split(':').next().unwrap_or_default();
-        if host.is_empty() { "localhost" } else { host }
-    } else {
-        url.host.as_str()
-    };
-    ServerName::try_from(name.to_owned()).map_err(|_| {
-        let text = format!("the host {name:?} is neither a DNS name nor an IP address");
-        io::Error::new(io::ErrorKind::InvalidInput, text)
-    })
+fn server_name(url: &Url) -> &str {
+    if !url.scheme.is_unix() {
+        return &url.host;
+    }
+    let authority = url.host.split('/').next().unwrap_or_default();
+    let host = authority.split(':').next().unwrap_or_default();
+    if host.is_empty() { "localhost" } else { host }
 }
 
 fn failed(url: &Url, error: &io::Error) -> io::Error {

@@ -133,6 +133,25 @@ discovery-config: {client: {secure: {nope: 1}}}
 }
 
 #[test]
+fn a_bootstrap_setting_in_a_wrong_place_is_found() {
+    for (text, expected) in [
+        ("discovery-token: t", "discovery-token must be discovery-config.token"),
+        (
+            "discovery-config: {endpoints: [a]}",
+            "discovery-config.endpoints must be discovery-config.client.endpoints",
+        ),
+        ("initial_cluster: a=b", "initial_cluster must be initial-cluster"),
+        ("ETCD_DISCOVERY_SRV: a", "ETCD_DISCOVERY_SRV must be discovery-srv"),
+        ("etcd: {discovery: u}", "etcd.discovery must be discovery"),
+        ("all: &a {initial-cluster-token: t}\n<<: *a", ""),
+        ("discovery-token: ''\ndiscovery-fallback: proxy\nother: {token: t}", ""),
+    ] {
+        let found = from_file(text).unwrap().config.misplaced_bootstrap_keys;
+        assert_eq!(found.join("; "), expected, "{text}");
+    }
+}
+
+#[test]
 fn bad_files_are_refused() {
     for (text, key) in [
         ("- a", "expected a mapping of settings, found a list"),

@@ -52,8 +52,8 @@ impl Target {
             if url.socket_path().is_some() {
                 bail!("endpoint {one:?}: a measurement needs TCP");
             }
-            let mut found = tokio::net::lookup_host((url.host.as_str(), url.port)).await;
-            let addr: Option<SocketAddr> = found.as_mut().ok().and_then(Iterator::next);
+            let found = quorate_runtime::hosts::resolve(&url.host, url.port).await;
+            let addr: Option<SocketAddr> = found.ok().and_then(|found| found.first().copied());
             let tls = match (url.is_tls(), &tls) {
                 (false, _) => None,
                 (true, Some(tls)) => Some(tls.for_http2()),

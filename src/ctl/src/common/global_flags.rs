@@ -294,13 +294,18 @@ impl GlobalFlags {
         Ok(endpoint::usable(self.listed_endpoints().await?))
     }
 
-    /// Also the malformed ones, for a command that must reach each. There is at least one unless they come from DNS.
+    /// Also the malformed ones, for a command that must reach each. There is at least one.
     pub async fn listed_endpoints(&self) -> Result<Vec<String>, Failure> {
         if let Some(domain) = &self.discovery_srv {
             let found = srv::endpoints(domain, self.discovery_srv_name.as_deref().unwrap_or_default()).await;
             let mut found = found.map_err(|error| Failure::new(FAILED, error.to_string()))?;
             if self.verified_domain()?.is_some() {
                 found.retain(|endpoint| endpoint.starts_with("https://"));
+            }
+            if found.is_empty() {
+                let text =
+                    format!("DNS has no https endpoint for {domain}, and --insecure-discovery=false allows no other");
+                return Err(Failure::new(FAILED, text));
             }
             return Ok(found);
         }

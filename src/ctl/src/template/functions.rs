@@ -5,13 +5,14 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::ErrorKind;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 
 use anyhow::{Result, anyhow};
 use base64::Engine;
 use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use gtmpl_ng::{Context, Func, FuncError, Limits, Template, Value};
 use quorate_client::srv;
+use quorate_os::hosts;
 
 use super::datetime;
 use super::non_utf8::{to_bytes, to_text};
@@ -263,10 +264,19 @@ fn sort_by_length(args: &[Value]) -> FuncResult {
     Ok(Value::Array(items))
 }
 
-/// As in confd, a failed lookup gives an empty list.
+/// A name without addresses gives an empty list. A failed lookup fails the template, unlike in confd, because the
+/// empty list would replace a working file.
 fn lookup_ip(args: &[Value], is_selected: fn(&IpAddr) -> bool) -> FuncResult {
-    let found = (one(args)?, 0).to_socket_addrs().into_iter().flatten();
-    let found = found.map(|address| address.ip().to_canonical()).filter(is_selected);
+    let host = one(args)?;
+    let found = match hosts::resolve(&host, 0) {
+        Ok(found) => found,
+        Err(hosts::Error::NotFound(_)) => Vec::new(),
+        Err(hosts::Error::Failed(error)) => return Err(failed(format!("lookup {host}: {error}"))),
+    };
+    let found = found
+        .iter()
+        .map(|address| address.ip().to_canonical())
+        .filter(is_selected);
     let sorted: BTreeSet<_> = found.map(|address| address.to_string()).collect();
     Ok(Vec::from_iter(sorted).into())
 }
@@ -277,9 +287,11 @@ fn lookup_srv(args: &[Value]) -> FuncResult {
         [service, protocol, name] => format!("_{service}._{protocol}.{name}"),
         _ => return Err(failed("lookupSRV takes a service, a protocol and a domain".to_owned())),
     };
-    let mut targets = tokio::runtime::Handle::current()
-        .block_on(srv::lookup(&name))
-        .unwrap_or_default();
+    let mut targets = match tokio::runtime::Handle::current().block_on(srv::lookup(&name)) {
+        Ok(targets) => targets,
+        Err(srv::LookupError::NotFound(_) | srv::LookupError::NoTarget(_)) => Vec::new(),
+        Err(error @ srv::LookupError::Failed(..)) => return Err(failed(error.to_string())),
+    };
     targets.sort_by_cached_key(|srv| format!("{}.{}{}{}", srv.host, srv.port, srv.priority, srv.weight));
     let records = targets.iter().map(|srv| {
         Value::Object(HashMap::from([

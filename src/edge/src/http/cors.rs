@@ -89,7 +89,11 @@ impl HostWhitelist {
                 without_port(&String::from_utf8_lossy(host)).to_owned()
             }
         };
-        (!hosts.contains(&named)).then_some(named)
+        // Endpoints from SRV records have a final dot.
+        let is_listed = hosts
+            .iter()
+            .any(|host| host.trim_end_matches('.') == named.trim_end_matches('.'));
+        (!is_listed).then_some(named)
     }
 }
 

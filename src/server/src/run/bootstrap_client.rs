@@ -28,11 +28,7 @@ impl BootstrapClient {
         let work = move || {
             let sources = Sources {
                 resolve: &system_resolve,
-                lookup: &|name| {
-                    runtime
-                        .block_on(quorate_client::srv::lookup(name))
-                        .map_err(|error| error.to_string())
-                },
+                lookup: &|name| runtime.block_on(quorate_client::srv::lookup(name)),
                 discovery: &|settings| discovery::connect(&runtime, settings),
                 peers: &HttpPeers::new(runtime.clone(), dialer),
                 publish_peer_status: &|status| state.publish_peer_status(status),

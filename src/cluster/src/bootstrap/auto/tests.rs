@@ -1,7 +1,7 @@
 use std::cell::RefCell;
 use std::path::Path;
 
-use quorate_client::srv::Target;
+use quorate_client::srv::{LookupError, Target};
 
 use super::peer_status::Hex;
 use super::*;
@@ -74,7 +74,7 @@ fn start(root: &Path, args: &[&str], names: &[&[&str]], lines: &[Option<PeerStat
     let lookups = std::cell::Cell::new(0);
     let lookup = |name: &str| {
         if name.contains("-ssl") {
-            return Err(format!("lookup {name}: no such host"));
+            return Err(LookupError::NotFound(name.to_owned()));
         }
         let at = lookups.replace(lookups.get() + 1).min(names.len() - 1);
         let target = |host: &&str| Target {

@@ -20,6 +20,7 @@ fn target(host: &str) -> Target {
 /// `m0.example.com` has the address 10.0.0.10, and so on.
 fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     let number: u8 = host
+        .trim_end_matches('.')
         .strip_prefix('m')
         .and_then(|rest| rest.strip_suffix(".example.com")?.parse().ok())
         .ok_or_else(|| io::Error::other("no such host"))?;
@@ -33,7 +34,7 @@ fn discover(records: &[(&str, &[&str])], args: &[&str]) -> Result<String, Error>
         .collect();
     let lookup = |name: &str| {
         let found = records.get(name).cloned();
-        found.ok_or_else(|| format!("lookup {name}: no such host"))
+        found.ok_or_else(|| LookupError::NotFound(name.to_owned()))
     };
     let args: Vec<_> = ["--name=m1", "--discovery-srv=example.com"]
         .iter()
@@ -116,7 +117,7 @@ fn queries_are_repeated_until_dns_lists_this_member() {
         if name == NAME && requests.get() > 2 {
             Ok(vec![target("m1.example.com")])
         } else {
-            Err("no such host".to_owned())
+            Err(LookupError::NotFound(name.to_owned()))
         }
     };
     let config = config(&["--name=m1", "--discovery-srv=example.com", OWN]);
@@ -187,4 +188,21 @@ fn a_stale_record_does_not_delay_a_member_that_joins() {
         &[OWN, "--initial-cluster-state=existing"],
     );
     assert_eq!(found.unwrap(), "m1=http://m1.example.com:2380");
+}
+
+#[test]
+fn a_failed_lookup_of_an_advertised_scheme_founds_nothing() {
+    let lookup = |name: &str| match name {
+        NAME => Ok(vec![target("m1.example.com")]),
+        _ => Err(LookupError::Failed(name.to_owned(), "timed out".to_owned())),
+    };
+    let srv = Srv {
+        domain: "example.com".to_owned(),
+        service_name: String::new(),
+    };
+    let query_as = |own: &str| query(&config(&["--discovery-srv=example.com", own]), &srv, &lookup, &resolve);
+    let both = query_as(&format!("{OWN},https://m1.example.com:2381"));
+    assert!(matches!(both, Err(Error::NoRecords(reason)) if reason.ends_with("timed out")));
+    let plain = query_as(OWN).unwrap();
+    assert!(plain.is_listed && plain.warnings[0].ends_with("timed out"));
 }

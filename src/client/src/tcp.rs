@@ -35,7 +35,7 @@ pub enum Resolver {
 impl Resolver {
     async fn addresses(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let found = match self {
-            Self::System => tokio::net::lookup_host((host, port)).await?.collect(),
+            Self::System => quorate_runtime::hosts::resolve(host, port).await?,
             Self::Table(table) => table.get(host).cloned().unwrap_or_default(),
         };
         if found.is_empty() {
@@ -46,7 +46,7 @@ impl Resolver {
 }
 
 /// Connects to a host before `deadline`. `from`: the address of this member that the host sees, where it can.
-pub(super) async fn connect(
+pub async fn connect(
     names: &Resolver,
     host: &str,
     port: u16,
