@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use quorate_client::{Client, ClientTls, Code, endpoint, server_certificate};
 use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
-use quorate_types::proto::inspectpb::{Bottleneck, OverviewRequest};
+use quorate_types::proto::inspectpb::{Bottleneck, MemberStatus, OverviewRequest};
 use serde_json::json;
 
 use crate::common::{Dialect, GlobalFlags, Output, alarm_name, runtime, size, terminal};
@@ -19,8 +19,7 @@ use quorate_client::v2;
 
 /// How long a member may take. The others are shown all the same.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
-/// A certificate that expires sooner is shown as a warning.
-const EXPIRY_WARNING_DAYS: i64 = 21;
+const DAY_SECS: i64 = 24 * 60 * 60;
 /// A member that is so many entries behind is shown as a warning.
 const LAG_WARNING_ENTRIES: u64 = 1000;
 /// Between two columns.
@@ -60,10 +59,24 @@ struct MemberReport {
     status: Result<StatusResponse, String>,
     /// `None` for etcd. The status has only the version of etcd that Quorate is compatible with.
     quorate_version: Option<String>,
-    /// Days until its certificate expires.
-    days: Option<i64>,
+    /// Seconds until the first of its certificates and their authorities expires.
+    certificate_secs: Option<i64>,
+    is_renewal_overdue: bool,
+    /// The outages that it foresees.
+    warnings: Vec<String>,
     /// Why its audit log is losing lines.
     audit_error: Option<String>,
+}
+
+impl MemberReport {
+    /// Adds what only the member knows. Its handshake shows neither its CA nor its peer certificates.
+    fn add(&mut self, status: &MemberStatus, now: i64) {
+        self.audit_error = Some(status.audit_error.clone()).filter(|error| !error.is_empty());
+        self.warnings.clone_from(&status.warnings);
+        let own_secs = (status.certificate_expiry != 0).then(|| status.certificate_expiry - now);
+        self.certificate_secs = own_secs.into_iter().chain(self.certificate_secs).min();
+        self.is_renewal_overdue = status.certificate_renewal_due != 0 && status.certificate_renewal_due < now;
+    }
 }
 
 impl Arguments {
@@ -83,9 +96,9 @@ impl Arguments {
         let overview = client.within(MEMBER_TIMEOUT).send(OverviewRequest {}).await;
         let overview = overview.unwrap_or_default();
         for report in &mut all {
-            let status = overview.members.iter().find(|status| status.id == report.member.id);
-            let error = status.map(|status| status.audit_error.clone());
-            report.audit_error = error.filter(|error| !error.is_empty());
+            if let Some(status) = overview.members.iter().find(|status| status.id == report.member.id) {
+                report.add(status, jiff::Timestamp::now().as_second());
+            }
         }
         let read = RangeRequest::single(vec![0]);
         let quorum = match client.within(MEMBER_TIMEOUT).send(read).await {
@@ -116,6 +129,9 @@ impl Arguments {
         if !is_healthy || has_hung_disk || all.iter().any(|report| report.audit_error.is_some()) {
             bail!("the cluster needs attention");
         }
+        if all.iter().any(|report| report.is_renewal_overdue) {
+            bail!("the cluster needs attention: the renewal of a certificate is overdue");
+        }
         // A member that is cut off, or of another lineage, tells its status all the same.
         let leaders: BTreeSet<u64> = all
             .iter()
@@ -136,7 +152,9 @@ impl Arguments {
                 url,
                 status: Err("it has not started yet".to_owned()),
                 quorate_version: None,
-                days: None,
+                certificate_secs: None,
+                is_renewal_overdue: false,
+                warnings: Vec::new(),
                 audit_error: None,
             });
         }
@@ -147,7 +165,9 @@ impl Arguments {
                 Ok(_) => self.quorate_version(&url).await,
                 Err(_) => None,
             },
-            days: self.certificate_days(&url).await,
+            certificate_secs: self.certificate_secs(&url).await,
+            is_renewal_overdue: false,
+            warnings: Vec::new(),
             audit_error: None,
             member,
             url,
@@ -171,7 +191,7 @@ impl Arguments {
     }
 
     /// How long the certificate at `url` is valid.
-    async fn certificate_days(&self, url: &str) -> Option<i64> {
+    async fn certificate_secs(&self, url: &str) -> Option<i64> {
         let url = endpoint::parse(url, true).ok()?;
         if !url.is_tls() {
             return None;
@@ -185,7 +205,7 @@ impl Arguments {
             .ok()??;
         let (_, certificate) = x509_parser::parse_x509_certificate(&found).ok()?;
         let end = certificate.validity().not_after.timestamp();
-        Some((end - jiff::Timestamp::now().as_second()) / (24 * 60 * 60))
+        Some(end - jiff::Timestamp::now().as_second())
     }
 }
 
@@ -214,7 +234,9 @@ fn as_json(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[Alarm
             "appliedIndex": status.ok().map(|status| status.raft_applied_index),
             "dbSize": status.ok().map(|status| status.db_size),
             "dbSizeInUse": status.ok().map(|status| status.db_size_in_use),
-            "certificateDays": report.days,
+            "certificateDays": report.certificate_secs.map(|secs| secs.div_euclid(DAY_SECS)),
+            "certificateSeconds": report.certificate_secs,
+            "warnings": report.warnings,
             "auditError": report.audit_error,
         })
     });
@@ -270,7 +292,14 @@ fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMe
     for report in all {
         let loss = report.audit_error.as_ref();
         let loss = loss.map(|error| format!("its audit log is losing lines: {error}"));
-        for why in report.status.as_ref().err().into_iter().chain(&loss) {
+        for why in report
+            .status
+            .as_ref()
+            .err()
+            .into_iter()
+            .chain(&loss)
+            .chain(&report.warnings)
+        {
             let text = printable_lines(&format!("{}: {why}", shown_name(&report.member)));
             output.line(format_args!("\n{}", terminal::wrap("", &text, line_width)));
         }
@@ -313,14 +342,13 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         url,
         status,
         quorate_version,
-        days,
-        audit_error: _,
+        ..
     } = report;
-    let certificate = match days {
+    let certificate = match report.certificate_secs {
         None => plain("-"),
-        Some(days) if *days < 0 => Cell("has ended".to_owned(), Severity::Bad),
-        Some(days) if *days < EXPIRY_WARNING_DAYS => Cell(format!("{days} days"), Severity::Warning),
-        Some(days) => plain(format!("{days} days")),
+        Some(..0) => Cell("has ended".to_owned(), Severity::Bad),
+        Some(secs) if report.is_renewal_overdue => Cell(time_left(secs), Severity::Bad),
+        Some(secs) => plain(time_left(secs)),
     };
     let name = plain(printable_lines(shown_name(member)));
     let id = plain(format!("{:x}", member.id));
@@ -367,6 +395,16 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         certificate,
         url,
     ]
+}
+
+/// In the largest unit of which at least two are left.
+fn time_left(secs: i64) -> String {
+    let units = [(DAY_SECS, "days"), (60 * 60, "hours"), (60, "minutes")];
+    let (unit, name) = units
+        .into_iter()
+        .find(|(unit, _)| secs >= 2 * unit)
+        .unwrap_or((1, "seconds"));
+    format!("{} {name}", secs / unit)
 }
 
 fn render_cell(Cell(text, severity): &Cell, width: usize, is_coloured: bool) -> String {

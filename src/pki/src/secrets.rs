@@ -408,19 +408,54 @@ fn certificates(secret: &str, entries: &Entries, name: &'static str) -> Result<V
     })
 }
 
-/// Checks a Secret that members mount, also one that the user created. Returns when its certificate expires.
-pub fn check(secret: &str, found: Option<&ExistingSecret>, now: DateTime) -> Result<DateTime, CertificateError> {
-    let found = found.ok_or_else(|| CertificateError::Missing(secret.to_owned()))?;
-    certificates(secret, &found.entries, CA)?;
-    let pair = Pair::read(secret, &found.entries)?;
-    if pair.certificate.is_expired(now) {
-        Err(CertificateError::Expired {
-            secret: secret.to_owned(),
-            on: pair.certificate.not_after.date(),
-        })
-    } else {
-        Ok(pair.certificate.not_after)
+/// When certificates end, and from when their renewal is overdue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    pub not_after: DateTime,
+    pub renewal_due: DateTime,
+}
+
+impl Expiry {
+    /// A certificate is renewed when a third of its lifetime is left.
+    fn of(certificate: &Certificate) -> Self {
+        let margin = (certificate.lifetime() / 4).min(SignedDuration::from_hours(7 * 24));
+        Self {
+            not_after: certificate.not_after,
+            renewal_due: certificate.not_after.saturating_sub(margin),
+        }
     }
+
+    pub fn earlier(self, other: Self) -> Self {
+        Self {
+            not_after: self.not_after.min(other.not_after),
+            renewal_due: self.renewal_due.min(other.renewal_due),
+        }
+    }
+}
+
+/// Checks a Secret that members mount, also one that the user created. The expiry includes the certificate's issuers.
+pub fn check(secret: &str, found: Option<&ExistingSecret>, now: DateTime) -> Result<Expiry, CertificateError> {
+    let found = found.ok_or_else(|| CertificateError::Missing(secret.to_owned()))?;
+    let mut authorities = certificates(secret, &found.entries, CA)?;
+    let mut last = Pair::read(secret, &found.entries)?.certificate;
+    authorities.extend(certificates(secret, &found.entries, CERTIFICATE)?.into_iter().skip(1));
+    // A renewed authority replaces its earlier certificates.
+    authorities.sort_by_key(|authority| authority.not_after);
+    let mut expiry = Expiry::of(&last);
+    while let Some(at) = authorities.iter().rposition(|issuer| last.is_issued_by(issuer)) {
+        last = authorities.remove(at);
+        expiry = expiry.earlier(Expiry::of(&last));
+        if last.is_issued_by(&last) {
+            break;
+        }
+    }
+    if expiry.not_after <= now {
+        return Err(CertificateError::Expired {
+            secret: secret.to_owned(),
+            on: expiry.not_after.date(),
+        });
+    }
+    Ok(expiry)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@
 //! * [`self_signed`] — the certificates that a member generates for `--auto-tls` and `--peer-auto-tls`;
 //! * [`handshake_error`] — the text that says why a handshake failed;
 //! * `reload` — rebuilds a configuration when its files change;
-//! * `credentials` — this node's own certificate and key;
+//! * `credentials` — this node's own certificate and key; `expiry` — the first of its chain to end;
 //! * `verify` — whether a peer's or client's certificate is accepted; it combines the modules below;
 //! * `chain` — whether a certificate leads to a trusted one, by Go's rules: `certificate` parses certificates,
 //!   `signature` checks signatures, `names`, `constraints` and `policies` hold the rules for those parts;
@@ -37,6 +37,7 @@ mod constraints;
 mod credentials;
 mod der;
 mod distinguished_name;
+mod expiry;
 pub mod files;
 pub mod handshake_error;
 pub mod identity;
@@ -59,10 +60,11 @@ use std::path::PathBuf;
 
 pub use address::AddressError;
 pub use client::{Alpn, ClientPem, ClientTls, ClientTlsOptions, Trust};
+pub use expiry::Expiry;
 pub use files::FileError;
 pub use handshake_error::explain;
 pub use identity::CertificateIdentity;
-pub use reload::ReloadStatus;
+pub use reload::{Certificates, ReloadStatus, Reloadable};
 pub use rustls::pki_types::CertificateDer;
 pub use server::{FileDigests, Generation, ServerTls, ServerTlsOptions};
 pub use suites::{TlsVersion, UnknownSuite, UnknownVersion};

@@ -1,7 +1,10 @@
 //! `status` shows a cluster on one screen.
 
+use std::time::{Duration, SystemTime};
+
 use quorate_kit::tls::Material;
 use quorate_kit::{Config, Node};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 use super::{call, ok};
 use crate::support::{TestDir, binary};
@@ -31,4 +34,36 @@ fn the_status_tells_what_needs_attention() {
     node.kill();
     let (done, printed) = call(&with(&["--dial-timeout=1s"]));
     assert!(!done && printed.contains("no endpoint can be reached"), "{printed}");
+}
+
+#[test]
+fn a_ca_that_ends_before_its_certificates_needs_attention() {
+    let dir = TestDir::new();
+    let now = SystemTime::now();
+    let params = |name: &str, hours: u64| {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_before = (now - Duration::from_secs(60)).into();
+        params.not_after = (now + Duration::from_secs(hours * 3600)).into();
+        params
+    };
+    for (ca_hours, leaf_hours, shown, is_fine) in [(24, 1, "minutes", true), (24, 8760, "23 hours", false)] {
+        let [ca_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let mut ca = params("the CA", ca_hours);
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let leaf = params("leaf", leaf_hours).signed_by(&key, &Issuer::from_params(&ca, &ca_key));
+        let home = dir.path().join(leaf_hours.to_string());
+        let tls = Material::create(&home.join("tls"));
+        std::fs::write(&tls.ca, ca.self_signed(&ca_key).unwrap().pem()).unwrap();
+        std::fs::write(&tls.server.cert, leaf.unwrap().pem()).unwrap();
+        std::fs::write(&tls.server.key, key.serialize_pem()).unwrap();
+        let mut config = Config::new(binary(), &home);
+        config.peer_tls = Some(tls);
+        let node = Node::start(config);
+        let (done, printed) = call(&["status", &format!("--endpoints={}", node.config.client_url())]);
+        assert!(done == is_fine && printed.contains(shown), "{printed}");
+        if !is_fine {
+            crate::auto::wait_for_log(&node, "the CA");
+        }
+    }
 }

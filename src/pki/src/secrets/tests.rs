@@ -292,3 +292,26 @@ fn each_step_of_a_rotation_trusts_the_steps_before_and_after_it() {
         }
     }
 }
+
+#[test]
+fn the_expiry_of_a_secret_is_that_of_a_ca_which_ends_first() {
+    let ca_key = new_key().unwrap();
+    let mut ca = rcgen::CertificateParams::default();
+    ca.distinguished_name.push(rcgen::DnType::CommonName, "the CA");
+    ca.not_after = rcgen::date_time_ymd(2100, 1, 8);
+    let key = new_key().unwrap();
+    let leaf = rcgen::CertificateParams::default().signed_by(&key, &rcgen::Issuer::from_params(&ca, &ca_key));
+    let entries = [
+        (CA, ca.self_signed(&ca_key).unwrap().pem()),
+        (CERTIFICATE, leaf.unwrap().pem()),
+        (KEY, key.serialize_pem()),
+    ];
+    let found = ExistingSecret {
+        entries: entries.map(|(entry, text)| (entry.to_owned(), text)).into(),
+        is_own: false,
+        is_managed: false,
+    };
+    let expiry = check("mine", Some(&found), now()).unwrap();
+    let days = [expiry.renewal_due, expiry.not_after].map(|time| time.date().to_string());
+    assert_eq!(days, ["2100-01-01", "2100-01-08"]);
+}

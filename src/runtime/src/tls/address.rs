@@ -77,8 +77,8 @@ impl Resolver for SystemResolver {
     }
 
     async fn addresses_of(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-        let found = tokio::net::lookup_host((name, 0)).await?;
-        Ok(found.map(|address| address.ip()).collect())
+        let found = crate::hosts::resolve(name, 0).await?;
+        Ok(found.iter().map(|address| address.ip()).collect())
     }
 }
 

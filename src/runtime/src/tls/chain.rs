@@ -13,6 +13,7 @@
 //!   One valid chain is enough.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::DistinguishedName;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -38,6 +39,8 @@ pub(super) struct TrustStore {
 struct Anchor {
     bytes: CertificateDer<'static>,
     certificate: Certificate,
+    /// A chain has ended here, so somebody depends on it.
+    is_used: AtomicBool,
 }
 
 impl TrustStore {
@@ -50,7 +53,11 @@ impl TrustStore {
             self.subjects.push(DistinguishedName::in_sequence(subject.data));
         }
         if !alike.iter().any(|anchor| anchor.bytes == bytes) {
-            alike.push(Anchor { bytes, certificate });
+            alike.push(Anchor {
+                bytes,
+                certificate,
+                is_used: AtomicBool::new(false),
+            });
         }
         Ok(())
     }
@@ -62,6 +69,17 @@ impl TrustStore {
     /// The names that a handshake sends to clients, so that they can choose among their certificates.
     pub(super) fn subjects(&self) -> &[DistinguishedName] {
         &self.subjects
+    }
+
+    pub(super) fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.by_subject.values().flatten().map(|anchor| &anchor.certificate)
+    }
+
+    /// The authorities that have vouched for somebody since they were loaded.
+    pub(super) fn used(&self) -> impl Iterator<Item = &Certificate> {
+        let anchors = self.by_subject.values().flatten();
+        let used = anchors.filter(|anchor| anchor.is_used.load(Ordering::Relaxed));
+        used.map(|anchor| &anchor.certificate)
     }
 
     fn named(&self, subject: &[u8]) -> &[Anchor] {
@@ -166,12 +184,18 @@ impl<'a> Search<'a> {
         };
         let mut anchors: Vec<_> = self.trusted.named(&last.certificate.issuer).iter().collect();
         anchors.sort_by_key(|anchor| issuer_rank(&anchor.certificate, &last.certificate));
-        for Anchor { certificate, .. } in anchors {
+        for Anchor {
+            certificate, is_used, ..
+        } in anchors
+        {
             if !self.is_issuer(certificate, false, chain) {
                 continue;
             }
             match self.check_whole(chain, certificate) {
-                Ok(()) => return true,
+                Ok(()) => {
+                    is_used.store(true, Ordering::Relaxed);
+                    return true;
+                }
                 Err(refusal) => {
                     self.whole.get_or_insert(refusal);
                 }

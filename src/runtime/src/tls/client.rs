@@ -1,6 +1,7 @@
 //! The TLS of connections to other members. It always uses the newest files that work.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use tracing::{info, warn};
 
 use super::certificate::Validity;
 use super::credentials::Credentials;
-use super::reload::{FileBacked, HasValidity};
+use super::expiry::{self, Expiry};
+use super::reload::{FileBacked, HasValidity, ReloadStatus, Reloadable};
 use super::suites::{self, TlsVersion};
 use super::unverified::AnyServer;
 use super::verify::{Rules, Verifier};
@@ -93,12 +95,19 @@ pub struct ClientPem {
 struct Generation {
     h2: Arc<ClientConfig>,
     plain: Arc<ClientConfig>,
-    validity: Option<Validity>,
+    own: Option<Credentials>,
+    /// `None` if every server is trusted.
+    servers: Option<Arc<Verifier>>,
 }
 
 impl HasValidity for Generation {
     fn validity(&self) -> Option<Validity> {
-        self.validity
+        self.own.as_ref().map(|own| own.validity)
+    }
+
+    fn expiry(&self) -> Option<Expiry> {
+        let trusted = self.servers.as_deref().map(Verifier::trusted);
+        expiry::earliest(&self.own.as_ref()?.chain, trusted)
     }
 }
 
@@ -150,16 +159,11 @@ impl ClientTls {
         Arc::clone(&self.followed.current().h2)
     }
 
-    /// Performs the TLS handshake over `io` with a server that must be `name`. The caller sets the deadline.
+    /// Performs the TLS handshake over `io` with a server that must be `host`. The caller sets the deadline.
     ///
     /// With TLS 1.3 this succeeds before the server has checked our certificate. If the server refuses it, the first
     /// read fails. [`super::explain`] turns either error into text.
-    pub async fn connect<IO>(
-        self: &Arc<Self>,
-        name: ServerName<'static>,
-        alpn: Alpn,
-        io: IO,
-    ) -> io::Result<TlsStream<IO>>
+    pub async fn connect<IO>(self: &Arc<Self>, host: &str, alpn: Alpn, io: IO) -> io::Result<TlsStream<IO>>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
@@ -169,12 +173,32 @@ impl ClientTls {
             let _ = tokio::task::spawn_blocking(move || tls.refresh()).await;
         }
         let generation = self.followed.current();
-        let config = match alpn {
-            Alpn::H2 => &generation.h2,
-            Alpn::None => &generation.plain,
+        let mut config = match alpn {
+            Alpn::H2 => Arc::clone(&generation.h2),
+            Alpn::None => Arc::clone(&generation.plain),
         };
-        let handshake = TlsConnector::from(Arc::clone(config)).connect(name, io);
+        // Go dials names that rustls refuses, such as `etcd.1`. With an address in its place, rustls sends no name.
+        let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| {
+            if let Some(servers) = &generation.servers {
+                let verifier = Arc::new(servers.for_host(host));
+                Arc::make_mut(&mut config)
+                    .dangerous()
+                    .set_certificate_verifier(verifier);
+            }
+            Ipv4Addr::UNSPECIFIED.into()
+        });
+        let handshake = TlsConnector::from(config).connect(name, io);
         refusal::with_reason(handshake, |error| error).await
+    }
+}
+
+impl Reloadable for ClientTls {
+    fn refresh(&self) {
+        Self::refresh(self);
+    }
+
+    fn reload_status(&self) -> ReloadStatus {
+        self.followed.reload_status()
     }
 }
 
@@ -199,22 +223,25 @@ fn build_from_pem(pem: &ClientPem) -> Result<Generation, Error> {
     let trusted = files::as_trusted(&ca, files::certificates_in(&ca, pem.trusted_ca.as_bytes())?)?;
     let algorithms = provider.signature_verification_algorithms;
     let verifier = Arc::new(Verifier::new(trusted, Rules::new(None, &[], &[])?, algorithms));
-    generation(provider, &versions, Some(own), verifier)
+    generation(provider, &versions, Some(own), Some(verifier))
 }
 
 fn generation(
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     own: Option<Credentials>,
-    verifier: Arc<dyn ServerCertVerifier>,
+    servers: Option<Arc<Verifier>>,
 ) -> Result<Generation, Error> {
+    let verifier: Arc<dyn ServerCertVerifier> = match servers.clone() {
+        Some(verifier) => verifier,
+        None => Arc::new(AnyServer::new(provider.signature_verification_algorithms)),
+    };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(Error::Protocol)?
         .dangerous() // rustls's name for custom verifiers
         .with_custom_certificate_verifier(verifier);
-    let validity = own.as_ref().map(|own| own.validity);
-    let mut plain = match own {
+    let mut plain = match own.clone() {
         None => builder.with_no_client_auth(),
         Some(own) => builder.with_client_cert_resolver(own.own),
     };
@@ -226,17 +253,15 @@ fn generation(
     Ok(Generation {
         h2: Arc::new(h2),
         plain: Arc::new(plain),
-        validity,
+        own,
+        servers,
     })
 }
 
-fn server_verifier(
-    options: &ClientTlsOptions,
-    provider: &CryptoProvider,
-) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+fn server_verifier(options: &ClientTlsOptions, provider: &CryptoProvider) -> Result<Option<Arc<Verifier>>, Error> {
     let algorithms = provider.signature_verification_algorithms;
     if options.trust == Trust::Anyone {
-        return Ok(Arc::new(AnyServer::new(algorithms)));
+        return Ok(None);
     }
     let trusted = match &options.trusted_ca_file {
         Some(path) => files::trusted(path)?,
@@ -249,7 +274,6 @@ fn server_verifier(
     )?
     .with_spiffe(&options.allowed_uris, None);
     let verifier = Verifier::new(trusted, rules, algorithms);
-    Ok(Arc::new(
-        verifier.with_discovery_domain(options.discovery_domain.clone()),
-    ))
+    let verifier = verifier.with_discovery_domain(options.discovery_domain.clone());
+    Ok(Some(Arc::new(verifier)))
 }

@@ -15,6 +15,8 @@ use super::{Error, files, signature};
 pub(super) struct Credentials {
     pub(super) own: Arc<SingleCertAndKey>,
     pub(super) validity: Validity,
+    /// The certificates of the file that can be parsed. The first is our own.
+    pub(super) chain: Arc<[Certificate]>,
 }
 
 /// Reads both files and checks that they match.
@@ -51,11 +53,14 @@ pub(super) fn join(
         .key_provider
         .load_private_key(private)
         .map_err(|error| unusable(error.to_string()))?;
+    let parsed = chain.iter().filter_map(|bytes| Certificate::parse(bytes).ok());
+    let parsed = parsed.map(|(certificate, _)| certificate).collect();
     match private.public_key() {
         Some(public) if *public != *own.key => Err(unusable("the key belongs to another certificate".to_owned())),
         _ => Ok(Credentials {
             own: Arc::new(CertifiedKey::new(chain, private).into()),
             validity: own.validity,
+            chain: parsed,
         }),
     }
 }

@@ -21,6 +21,12 @@ impl CertificateIdentity {
     }
 }
 
+/// The SHA-256 digest of a certificate's public key, in hex. A renewal that keeps the key keeps the digest.
+pub fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (certificate, _) = Certificate::parse(certificate).ok()?;
+    Some(super::files::digest(&certificate.key))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

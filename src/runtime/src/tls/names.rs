@@ -122,7 +122,7 @@ fn is_host_or_wildcard(name: &str) -> bool {
     is_host(name.strip_prefix("*.").unwrap_or(name))
 }
 
-fn is_host(name: &str) -> bool {
+pub(super) fn is_host(name: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()
             && !label.starts_with('-')

@@ -11,6 +11,7 @@ use rustls::pki_types::UnixTime;
 
 use super::Error;
 use super::certificate::Validity;
+use super::expiry::Expiry;
 
 /// The files are checked for changes at most this often.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -21,16 +22,27 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A value built from files that may include our own certificate.
 pub(super) trait HasValidity {
     fn validity(&self) -> Option<Validity>;
+    fn expiry(&self) -> Option<Expiry>;
 }
 
 /// The state of a set of files, for metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReloadStatus {
-    /// When the certificate in use expires, in seconds since 1970.
-    pub not_after: Option<i64>,
+    /// `None` without a certificate of our own.
+    pub expiry: Option<Expiry>,
     /// The files on disk have changed, and cannot be used.
     pub refused: bool,
 }
+
+/// The TLS of a listener or a dialler, for those who follow its files.
+pub trait Reloadable: Send + Sync {
+    /// Blocks on file reads, so don't call it from async code.
+    fn refresh(&self);
+    fn reload_status(&self) -> ReloadStatus;
+}
+
+/// Each with the name that metrics and log lines have for it.
+pub type Certificates = Vec<(&'static str, Arc<dyn Reloadable>)>;
 
 /// The newest usable `T` that was built from the files.
 pub(super) struct FileBacked<T> {
@@ -113,7 +125,7 @@ impl<T: HasValidity> FileBacked<T> {
 
     pub(super) fn reload_status(&self) -> ReloadStatus {
         ReloadStatus {
-            not_after: self.current().validity().map(|validity| validity.not_after),
+            expiry: self.current().expiry(),
             refused: self.check.lock().refused,
         }
     }

@@ -17,7 +17,8 @@ use tracing::{info, warn};
 
 use super::address::{self, AddressError, SystemResolver};
 use super::certificate::{Certificate, Validity};
-use super::reload::{FileBacked, HasValidity, ReloadStatus};
+use super::expiry::{self, Expiry};
+use super::reload::{FileBacked, HasValidity, ReloadStatus, Reloadable};
 use super::suites::{self, TlsVersion};
 use super::verify::{Rules, Verifier};
 use super::{Error, credentials, files, refusal, spiffe};
@@ -82,6 +83,7 @@ pub struct Generation {
     clients: Option<Arc<Verifier>>,
     /// The validity period of our own certificate.
     validity: Validity,
+    chain: Arc<[Certificate]>,
     pub digests: FileDigests,
 }
 
@@ -95,6 +97,10 @@ pub struct FileDigests {
 impl HasValidity for Generation {
     fn validity(&self) -> Option<Validity> {
         Some(self.validity)
+    }
+
+    fn expiry(&self) -> Option<Expiry> {
+        expiry::earliest(&self.chain, self.clients.as_deref().map(Verifier::trusted))
     }
 }
 
@@ -177,10 +183,6 @@ impl ServerTls {
         }
     }
 
-    pub fn reload_status(&self) -> ReloadStatus {
-        self.followed.reload_status()
-    }
-
     /// The name of the client with this verified certificate: its SPIFFE ID if a trust domain is set and it has one,
     /// else its common name.
     pub fn client_name(&self, certificate: &CertificateDer<'_>) -> Option<String> {
@@ -219,6 +221,16 @@ impl ServerTls {
     }
 }
 
+impl Reloadable for ServerTls {
+    fn refresh(&self) {
+        Self::refresh(self);
+    }
+
+    fn reload_status(&self) -> ReloadStatus {
+        self.followed.reload_status()
+    }
+}
+
 fn build(options: &ServerTlsOptions) -> Result<Generation, Error> {
     // First, so that a file that changes meanwhile is never reported before it is used.
     let digest = |path: &PathBuf| std::fs::read(path).ok().map(|content| files::digest(&content));
@@ -248,6 +260,7 @@ fn build(options: &ServerTlsOptions) -> Result<Generation, Error> {
         plain: Arc::new(plain),
         clients,
         validity: own.validity,
+        chain: own.chain,
         digests,
     })
 }

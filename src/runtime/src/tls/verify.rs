@@ -10,6 +10,7 @@
 
 use std::collections::HashSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustls::DistinguishedName;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
@@ -20,7 +21,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use super::certificate::{Certificate, Purpose};
 use super::chain::{self, PeerCertificate, TrustStore};
 use super::refusal::Refusal;
-use super::{Error, files, signature, spiffe};
+use super::{Error, files, names, signature, spiffe};
 
 /// Checks of certificates besides their chain.
 #[derive(Debug)]
@@ -37,7 +38,10 @@ pub(super) struct Rules {
 impl Rules {
     pub(super) fn new(crl_file: Option<&Path>, hostnames: &[String], common_names: &[String]) -> Result<Self, Error> {
         // A certificate can have a wildcard as its name, so the list may contain one, too.
-        let is_name = |name: &&String| ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok();
+        let is_name = |name: &&String| {
+            let name = name.strip_prefix("*.").unwrap_or(name);
+            ServerName::try_from(name).is_ok() || names::is_host(name)
+        };
         if let Some(wrong) = hostnames.iter().find(|name| !is_name(name)) {
             return Err(Error::HostName(wrong.clone()));
         }
@@ -116,6 +120,19 @@ impl Verifier {
         }
     }
 
+    pub(super) fn trusted(&self) -> &TrustStore {
+        &self.trusted
+    }
+
+    /// A verifier that expects `host`, whichever name rustls passes.
+    pub(super) fn for_host(self: &Arc<Self>, host: &str) -> impl ServerCertVerifier + use<> {
+        FixedHost {
+            verifier: Arc::clone(self),
+            host: host.to_owned(),
+            algorithms: self.algorithms,
+        }
+    }
+
     fn check_name(&self, leaf: &Certificate, host: &str) -> Result<(), Refusal> {
         let for_host = leaf.names.check(host);
         match &self.discovery_domain {
@@ -129,7 +146,7 @@ impl Verifier {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         purpose: Purpose,
-        host: Option<&ServerName<'_>>,
+        host: Option<&str>,
         now: UnixTime,
     ) -> Result<(), Refusal> {
         let leaf = PeerCertificate::parse(leaf)?;
@@ -141,7 +158,7 @@ impl Verifier {
         chain::check(&self.trusted, &leaf, &intermediates, purpose, now, &self.algorithms)?;
         let PeerCertificate { certificate: leaf, .. } = &leaf;
         if let Some(host) = host.filter(|_| !self.rules.goes_by_id_alone(leaf)) {
-            self.check_name(leaf, &host.to_str())?;
+            self.check_name(leaf, host)?;
         }
         signature::check_key(&leaf.key).map_err(Refusal::Key)?;
         self.rules.check(leaf, &intermediates)
@@ -182,7 +199,32 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.check(leaf, intermediates, Purpose::Server, Some(host), now)
+        self.check(leaf, intermediates, Purpose::Server, Some(&host.to_str()), now)
+            .map(|()| ServerCertVerified::assertion())
+            .map_err(Refusal::report)
+    }
+
+    signature::handshake_methods!();
+}
+
+#[derive(Debug)]
+struct FixedHost {
+    verifier: Arc<Verifier>,
+    host: String,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for FixedHost {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.verifier
+            .check(leaf, intermediates, Purpose::Server, Some(&self.host), now)
             .map(|()| ServerCertVerified::assertion())
             .map_err(Refusal::report)
     }

@@ -1,13 +1,11 @@
 //! Metrics of this member's certificates: when they expire, and whether changed files could not be loaded.
 
 use quorate_runtime::metrics::{Kind, Page, Source, labels};
-use quorate_runtime::tls::{ReloadStatus, ServerTls};
-use std::sync::Arc;
+use quorate_runtime::tls::{Certificates, ReloadStatus};
 
-/// The certificates of the listeners, with the listener's name.
-pub struct Certificates(pub Vec<(&'static str, Arc<ServerTls>)>);
+pub struct CertificateMetrics(pub Certificates);
 
-impl Source for Certificates {
+impl Source for CertificateMetrics {
     fn write(&self, page: &mut Page) {
         if self.0.is_empty() {
             return;
@@ -19,11 +17,22 @@ impl Source for Certificates {
             .collect();
         let mut ends = page.family(
             "quorate_tls_certificate_not_after_seconds",
-            "Unix time at which the certificate in use expires.",
+            "Unix time at which the first certificate in use expires, authorities included.",
             Kind::Gauge,
         );
-        for (labels, reload_status) in &statuses {
-            ends.sample(labels, reload_status.not_after.unwrap_or_default() as f64);
+        let expiries = statuses
+            .iter()
+            .filter_map(|(labels, status)| Some((labels, status.expiry.as_ref()?)));
+        for (labels, expiry) in expiries.clone() {
+            ends.sample(labels, expiry.not_after as f64);
+        }
+        let mut due = page.family(
+            "quorate_tls_certificate_renewal_due_seconds",
+            "Unix time from which the renewal of a certificate in use is overdue.",
+            Kind::Gauge,
+        );
+        for (labels, expiry) in expiries {
+            due.sample(labels, expiry.renewal_due as f64);
         }
         let mut refused = page.family(
             "quorate_tls_files_refused",

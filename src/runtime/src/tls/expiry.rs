@@ -1,0 +1,122 @@
+//! When a set of TLS files stops working, and when somebody should have renewed it.
+//!
+//! These certificates count:
+//!
+//! * our own, and its issuers in the certificate file and in the CA file;
+//! * each authority of the CA file that has vouched for somebody since the file was loaded;
+//! * the last one of the CA file to expire, because nobody is accepted after that.
+//!
+//! Of several certificates for one authority the latest counts, because one valid chain is enough. An authority that
+//! nobody uses does not count, because bundles keep old ones.
+
+use super::certificate::{Certificate, Validity};
+use super::chain::TrustStore;
+
+const HOUR_SECS: i64 = 60 * 60;
+const DAY_SECS: i64 = 24 * HOUR_SECS;
+/// Authorities can sign each other in a circle.
+const ISSUERS_MAX: usize = 10;
+
+/// Times are in seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    /// The earliest end of a certificate.
+    pub not_after: i64,
+    /// The earliest time at which the renewal of a certificate is overdue.
+    pub renewal_due: i64,
+    /// The name of the certificate whose renewal is due first, in quotes.
+    pub subject: String,
+    /// The end of that certificate.
+    pub subject_not_after: i64,
+}
+
+/// `chain` begins with our own certificate.
+pub(super) fn earliest(chain: &[Certificate], trusted: Option<&TrustStore>) -> Option<Expiry> {
+    let (own, sent) = chain.split_first()?;
+    let anchors = Vec::from_iter(trusted.into_iter().flat_map(TrustStore::certificates));
+    let used = trusted.into_iter().flat_map(TrustStore::used);
+    let mut authorities = issuers(own, sent, &anchors);
+    authorities.extend(latest(anchors.iter().copied()));
+    authorities.extend(used.filter_map(|used| {
+        let renewals = anchors.iter().copied();
+        latest(renewals.filter(|other| other.subject == used.subject && other.key == used.key))
+    }));
+
+    let own_margin = own_margin(own.validity);
+    let mut first = (own.validity.not_after - own_margin, own);
+    let mut not_after = own.validity.not_after;
+    for authority in authorities {
+        let end = authority.validity.not_after;
+        // A certificate that is its own authority is renewed like any other of ours.
+        let is_own = authority.key == own.key;
+        let due = end
+            - if is_own {
+                own_margin
+            } else {
+                authority_margin(authority.validity).max(own_margin)
+            };
+        if due < first.0 {
+            first = (due, authority);
+        }
+        not_after = not_after.min(end);
+    }
+    let (renewal_due, subject) = first;
+    Some(Expiry {
+        not_after,
+        renewal_due,
+        subject: subject.to_string(),
+        subject_not_after: subject.validity.not_after,
+    })
+}
+
+/// Issuers renew with half or a third of the lifetime left, so a quarter means that they have failed.
+fn own_margin(validity: Validity) -> i64 {
+    (lifetime(validity) / 4).min(7 * DAY_SECS)
+}
+
+/// Longer, because a new authority must reach every client.
+fn authority_margin(validity: Validity) -> i64 {
+    (lifetime(validity) / 10).min(30 * DAY_SECS)
+}
+
+/// Without the time by which issuers backdate a certificate for slow clocks, which is up to an hour.
+fn lifetime(validity: Validity) -> i64 {
+    let whole = (validity.not_after - validity.not_before).max(0);
+    (whole - HOUR_SECS).max(whole / 2)
+}
+
+/// The issuers of `own`, up to a trusted or self-signed one, or as far as we have them.
+fn issuers<'a>(own: &'a Certificate, sent: &'a [Certificate], anchors: &[&'a Certificate]) -> Vec<&'a Certificate> {
+    let mut found = Vec::new();
+    let mut last = own;
+    while found.len() < ISSUERS_MAX && last.subject != last.issuer {
+        let may_have_issued = |issuer: &&Certificate| {
+            let key_ids = issuer.key_id.as_ref().zip(last.issuer_key_id.as_ref());
+            issuer.subject == last.issuer && key_ids.is_none_or(|(own, wanted)| own == wanted)
+        };
+        let anchor = latest(anchors.iter().copied().filter(may_have_issued));
+        // Clients may lack our CA file, so what we send counts as well.
+        let intermediate = latest(
+            sent.iter()
+                .filter(may_have_issued)
+                .filter(|sent| sent.subject != sent.issuer),
+        );
+        found.extend(anchor.into_iter().chain(intermediate));
+        match (anchor, intermediate) {
+            (None, Some(intermediate)) => last = intermediate,
+            (None, None) => {
+                found.extend(latest(sent.iter().filter(may_have_issued)));
+                break;
+            }
+            (Some(_), _) => break,
+        }
+    }
+    found
+}
+
+fn latest<'a>(certificates: impl Iterator<Item = &'a Certificate>) -> Option<&'a Certificate> {
+    certificates.max_by_key(|certificate| certificate.validity.not_after)
+}
+
+#[cfg(test)]
+mod tests;
