@@ -8,7 +8,7 @@ use quorate_types::proto::etcdserverpb::request_op::Request as Op;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RequestOp, TxnRequest,
-    TxnResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    TxnResponse, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use quorate_types::proto::mvccpb::event::EventType;
 
@@ -273,4 +273,29 @@ async fn future_watch_gets_no_old_event() {
         );
     }
     assert_eq!(seen, [now + 5, now + 6, now + 7, now + 8]);
+}
+
+/// jetcd closes each watch in this way, and never ends its stream.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_half_closed_stream_ends_with_its_last_watcher() {
+    let test = start();
+    let rpc = test.node.rpc();
+    let mut open = rpc.bidi(WATCH, &request(create("a", 0))).await.unwrap();
+    next(&mut open).await;
+    open.finish();
+
+    let mut closed = rpc.bidi(WATCH, &request(create("a", 0))).await.unwrap();
+    let watch_id = next(&mut closed).await.watch_id;
+    let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
+    closed
+        .send(&WatchRequest {
+            request_union: Some(cancel),
+        })
+        .await;
+    closed.finish();
+    assert!(next(&mut closed).await.canceled);
+    assert_eq!(closed.next::<WatchResponse>(LIMIT).await.unwrap(), None);
+
+    put_at(&rpc, "a", "1").await;
+    assert_eq!(next(&mut open).await.events.len(), 1);
 }

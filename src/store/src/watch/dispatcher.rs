@@ -89,6 +89,8 @@ struct Stream {
     next_id: i64,
     parked: Vec<Ticket>,
     touched: bool,
+    /// It ends with its last watcher, because it can never send again.
+    is_half_closed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,6 +215,9 @@ impl Dispatcher {
             if let Some(Some(stream)) = self.streams.get_mut(id as usize) {
                 stream.touched = false;
                 stream.outbox.wake();
+                if stream.is_half_closed && stream.ids.values().all(Option::is_none) {
+                    stream.outbox.finish();
+                }
                 if stream.outbox.claim_prevs() {
                     let outbox = Arc::clone(&stream.outbox);
                     self.shared.prev_jobs.push(PrevJob { stream: id, outbox });

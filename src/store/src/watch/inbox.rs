@@ -36,6 +36,8 @@ pub(super) enum Request {
     Refuse(StreamId, Status),
     Cancel(StreamId, i64),
     Progress(StreamId),
+    /// The client sends no more requests.
+    HalfClose(StreamId),
     /// The stream's outbox has room again.
     Drained(StreamId),
     /// There is memory for large events again.

@@ -83,6 +83,8 @@ struct State {
     closed: bool,
     /// The hub has stopped. The stream ends after what is queued.
     ended: bool,
+    /// Nothing will be queued any more, although the hub runs.
+    finished: bool,
     reader: Option<Waker>,
     requester: Option<Waker>,
 }
@@ -369,7 +371,7 @@ impl Outbox {
         state.sending.clear();
         state.is_sending_late = false;
         let Some(queued) = state.queue.pop_front_if(|queued| !queued.response.events.lacks_prevs()) else {
-            if state.ended {
+            if state.ended || state.finished && state.queue.is_empty() {
                 return Popped::Ended;
             }
             // With an empty queue, `stalled` is set only after events were taken back. The client reads again, so fetch
@@ -517,6 +519,19 @@ impl Outbox {
         let wakers = [state.reader.take(), state.requester.take()];
         drop(state);
         wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+
+    /// Ends the stream after what is queued, also after responses that wait for previous pairs.
+    pub(super) fn finish(&self) {
+        let mut state = self.state.lock();
+        state.finished = true;
+        let reader = state.reader.take();
+        drop(state);
+        reader.inspect(Waker::wake_by_ref);
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.state.lock().finished
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -82,12 +82,22 @@ impl WatchStream {
         self.request(Request::Progress(self.id));
     }
 
+    /// The client sends no more requests. The stream ends once it has no watchers.
+    pub fn half_close(&mut self) {
+        self.shared.inbox.request(Request::HalfClose(self.id));
+    }
+
+    /// Whether the stream ends because of [`half_close`](Self::half_close), and not because the hub has stopped.
+    pub fn is_finished(&self) -> bool {
+        self.outbox.is_finished()
+    }
+
     fn request(&mut self, request: Request) {
         self.outbox.count_request();
         self.shared.inbox.request(request);
     }
 
-    /// The next response; `None` after the last one when the hub has stopped.
+    /// The next response; `None` after the last one.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Response>> {
         if let Some(piece) = self.pieces.pop_front() {
             return Poll::Ready(Some(piece));

@@ -42,7 +42,8 @@ const BATCH_BYTES: usize = 16 << 10;
 const UNCONFIRMED_MAX: usize = 256;
 const UNCONFIRMED_REQUEST_BYTES: usize = 1 << 10;
 
-/// Serves one stream until the client ends it. If the client only closes its sending side, its watchers keep running.
+/// Serves one stream until the client ends it. If the client only closes its sending side, its watchers keep running,
+/// and the stream ends with the last one. Clients such as jetcd close each watch so, and never end its stream.
 pub async fn serve(
     member: &Arc<Member>,
     caller: Caller<'_>,
@@ -154,6 +155,7 @@ async fn requests(
         let received = incoming.batch().await;
         let received = received.inspect_err(|error| member.counts.receive_failed(StreamApi::Watch, error));
         let Some(batch) = received? else {
+            stream.lock().half_close();
             return std::future::pending().await;
         };
         // A refusal counts only after this member has caught up. Once is enough for requests that have all arrived.
@@ -200,7 +202,12 @@ async fn responses(
     let mut segments = Segments::new();
     loop {
         let Some(first) = poll_fn(|cx| stream.lock().poll_next(cx)).await else {
-            return Err(Error::Stopped.into());
+            let is_finished = stream.lock().is_finished();
+            return if is_finished {
+                Ok(())
+            } else {
+                Err(Error::Stopped.into())
+            };
         };
         if first.events_len() > 0 && !login.confirmed.initialized() {
             login.confirmed.wait().await;

@@ -54,6 +54,12 @@ impl Dispatcher {
                 self.reply(stream, reply);
             }
             Request::Progress(stream) => self.request_progress(stream),
+            Request::HalfClose(stream) => {
+                if let Some(open) = self.stream_mut(stream) {
+                    open.is_half_closed = true;
+                }
+                self.touch(stream);
+            }
             Request::Drained(stream) => {
                 let parked = self.stream_mut(stream).map(|stream| std::mem::take(&mut stream.parked));
                 for ticket in parked.unwrap_or_default() {
@@ -84,6 +90,7 @@ impl Dispatcher {
             next_id: 0,
             parked: Vec::new(),
             touched: false,
+            is_half_closed: false,
         });
         self.shared.counters.streams.fetch_add(1, Ordering::Relaxed);
     }
