@@ -35,6 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_runtime::memory_plan::{Limit, Plan, Source};
+use quorate_runtime::refusals::Refusals;
 use tokio::time::Instant;
 
 pub use self::connection::{Connection, ResponseMemory};
@@ -55,9 +56,6 @@ pub const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
 /// Anonymous callers get one in this many bytes of each budget.
 const ANONYMOUS_PART: usize = 8;
 
-/// How often refusals are logged.
-const LOG_INTERVAL_MILLIS: u64 = 10_000;
-
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The memory limit of the process.
@@ -72,6 +70,8 @@ pub struct Limits {
     pub elements_max: usize,
     /// Longest time from the start of a body, or of a message in a stream, to its end.
     pub body_deadline: Duration,
+    /// Where the listeners record what they refuse.
+    pub refusals: Arc<Refusals>,
 }
 
 impl Limits {
@@ -83,6 +83,7 @@ impl Limits {
             response_bytes: plan.responses / 2,
             elements_max: plan.responses / decoded_size::ELEMENT_BYTES,
             body_deadline: Duration::from_secs(60),
+            refusals: Arc::default(),
         }
     }
 
@@ -112,7 +113,6 @@ pub struct Admission {
     anonymous: Budgets,
     responses: Arc<Queue>,
     refusals: [AtomicU64; Cause::ALL.len()],
-    next_log_millis: AtomicU64,
 }
 
 /// The budgets of one class of callers.
@@ -149,7 +149,6 @@ impl Admission {
             anonymous: Budgets::new(&limits, ANONYMOUS_PART),
             responses: Queue::new(limits.response_bytes),
             refusals: Default::default(),
-            next_log_millis: AtomicU64::new(0),
             limits,
         })
     }
@@ -185,18 +184,10 @@ impl Admission {
         self.overhead.used().saturating_sub(self.long_lived_bytes()) > self.limits.overhead_bytes / 8
     }
 
-    /// Counts a refusal, and logs one now and then.
     fn refuse(&self, cause: Cause) -> Refusal {
         self.refusals[cause as usize].fetch_add(1, Ordering::Relaxed);
-        if is_due(&self.next_log_millis, self.now_millis(), LOG_INTERVAL_MILLIS) {
-            let cause = cause.label();
-            let memory_limit_bytes = self.limits.process_bytes;
-            tracing::warn!(
-                cause,
-                memory_limit_bytes,
-                "refusing clients to stay within the memory limit"
-            );
-        }
+        let refusals = &self.limits.refusals;
+        refusals.record(quorate_types::refusal::Limit::Overload, cause.label(), cause.text());
         Refusal::Overload(cause)
     }
 }

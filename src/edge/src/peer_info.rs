@@ -25,4 +25,6 @@ pub struct TlsPeer {
     /// The name in that certificate: its SPIFFE ID if the listener has a trust domain, else its common name. Every API
     /// takes it from here, so that a certificate is the same user in all of them. It is never empty.
     pub name: Option<String>,
+    /// Of the key in that certificate; see [`quorate_types::key_pin`].
+    pub key_digest: Option<String>,
 }

@@ -5,6 +5,8 @@
 //! * [`memory_budget`]: a limit on memory that many requests share.
 //! * [`metrics`]: the metrics registry and the page for Prometheus.
 //! * [`tls`]: TLS configuration, reloaded when its files change.
+//! * [`refusals`]: counts and logs what a member refuses because of a limit.
+//! * [`hosts`]: resolves host names.
 //! * [`error_chain`]: an error and its causes on one line.
 //! * [`panics`]: a panic aborts the process in every build.
 //! * [`pause_detection`]: detects that the process was frozen or suspended.
@@ -18,12 +20,14 @@
 pub mod background_thread;
 pub mod command_signals;
 pub mod error_chain;
+pub mod hosts;
 pub mod logging;
 pub mod memory_budget;
 pub mod memory_plan;
 pub mod metrics;
 pub mod panics;
 pub mod pause_detection;
+pub mod refusals;
 pub mod rfc3339;
 pub mod text_file;
 pub mod tls;

@@ -1,6 +1,7 @@
 //! A limit on the memory that all users of a budget hold together, however many requests arrive at once and however
 //! slowly clients read.
 
+use quorate_types::refusal::Limit;
 use quorate_types::{Code, Status};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +74,7 @@ impl Budget {
             Code::ResourceExhausted,
             format!("the response needs {bytes} bytes of memory, all requests share {all}: set a limit in the request"),
         )
+        .because_of(Limit::ResponseSize)
     }
 }
 

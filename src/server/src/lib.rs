@@ -14,7 +14,8 @@
 //! * `member_changes` — changes of the cluster's membership;
 //! * `auto_compaction` — automatic compaction; `defragment` — defragmentation, on request and automatic;
 //! * `store_format` — the format in which the member writes its store;
-//! * `quota` — refuses writes beyond the quotas of backend and memory; `tenants` — the limits of prefixes and users.
+//! * `quota` — refuses writes beyond the quotas of backend and memory; `tenants` — the limits of prefixes and users;
+//! * `warnings` — the outages that the member foresees.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -35,6 +36,7 @@ mod run;
 mod standby;
 mod store_format;
 mod tenants;
+mod warnings;
 
 pub use entrypoint::exec_named_program;
 pub use run::main;

@@ -7,6 +7,7 @@ use crate::quota::memory::MemoryQuota;
 use crate::readers::Readers;
 use crate::request_limits::RequestLimits;
 use crate::tenants::Tenants;
+use crate::warnings::Warnings;
 use quorate_cluster::bootstrap::Identity;
 use quorate_raft::handshake::Handshake;
 use quorate_raft::proposer::Proposed;
@@ -16,7 +17,7 @@ use quorate_runtime::logging::Telemetry;
 use quorate_runtime::memory_budget::Budget;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::pause_detection;
-use quorate_runtime::tls::ServerTls;
+use quorate_runtime::tls::Certificates;
 use quorate_store::{Reservation, Store};
 use quorate_telemetry::activity::Activity;
 use quorate_telemetry::latency::Latency;
@@ -37,12 +38,12 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, watch};
 
-fn refused(error: ProposeError) -> Error {
+fn refused(error: ProposeError) -> Status {
     match error {
-        ProposeError::TooManyRequests => Error::TooManyRequests,
-        ProposeError::NoSpace => Error::NoSpace,
-        ProposeError::Unknown => Error::Timeout,
-        ProposeError::Stopped => Error::Stopped,
+        ProposeError::TooManyRequests => Error::TooManyRequests.into(),
+        ProposeError::NoSpace => crate::quota::disk_full(),
+        ProposeError::Unknown => Error::Timeout.into(),
+        ProposeError::Stopped => Error::Stopped.into(),
     }
 }
 
@@ -93,8 +94,8 @@ pub struct Member {
     pub activity: Arc<Activity>,
     pub latency: Arc<Latency>,
     pub log: Telemetry,
-    /// Those of the listeners.
-    pub certificates: Vec<Arc<ServerTls>>,
+    pub certificates: Certificates,
+    pub warnings: Warnings,
     /// Unix time of the last restorable moment that a backup has reported. 0: none.
     pub backup_time_ms: AtomicI64,
     /// Memory for responses that are being built.
@@ -123,7 +124,7 @@ pub struct Monitoring {
     pub activity: Arc<Activity>,
     pub latency: Arc<Latency>,
     pub log: Telemetry,
-    pub certificates: Vec<Arc<ServerTls>>,
+    pub certificates: Certificates,
 }
 
 impl Member {
@@ -163,6 +164,7 @@ impl Member {
             latency: monitoring.latency,
             log: monitoring.log,
             certificates: monitoring.certificates,
+            warnings: Warnings::default(),
             backup_time_ms: AtomicI64::new(0),
             memory: Budget::new(plan.responses),
             writes: Budget::new(plan.writes),
@@ -286,7 +288,7 @@ impl Member {
                 if matches!(error, ProposeError::TooManyRequests | ProposeError::Stopped) {
                     proposal.end(End::Refused);
                 }
-                refused(error)
+                return Err(refused(error));
             }
         };
         Err(error.into())
@@ -378,7 +380,7 @@ impl Member {
             self.node.reach_level(level)
         ));
         match waiting(Step::Queue, raised).await {
-            Ok(reached) => reached.map_err(|error| refused(error).into()),
+            Ok(reached) => reached.map_err(refused),
             Err(_) => Err(Error::Timeout.into()),
         }
     }
@@ -387,7 +389,7 @@ impl Member {
     pub async fn is_in_sync(&self, learner: u64) -> Result<bool, Status> {
         let request = self.node.is_in_sync(learner);
         match tokio::time::timeout(self.limits.request_timeout, request).await {
-            Ok(result) => result.map_err(|error| refused(error).into()),
+            Ok(result) => result.map_err(refused),
             Err(_) => Err(Error::Timeout.into()),
         }
     }

@@ -10,6 +10,7 @@ pub mod memory;
 use crate::member::Member;
 use crate::store_format;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
+use quorate_types::refusal::Limit;
 use quorate_types::{Error, Status};
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,6 +34,11 @@ pub struct NospaceProposal {
     ended: Notify,
 }
 
+/// etcd's clients know only the error of the quota.
+pub fn disk_full() -> Status {
+    Status::from(Error::NoSpace).because_of(Limit::DiskFull)
+}
+
 impl Member {
     /// Refuses a request that would take the store over its quota, and raises the alarm that makes all members refuse
     /// writes. Requests with cost 0 pass, because only they can free space. They are refused later if the log is almost
@@ -42,7 +48,7 @@ impl Member {
             return Ok(());
         }
         if self.store.is_full() || self.node.is_log_full() {
-            return Err(Error::NoSpace.into());
+            return Err(disk_full());
         }
         let Some(quota) = self.limits.quota_bytes else {
             return Ok(());

@@ -7,7 +7,7 @@
 //!
 //! * `requests` — what a request costs, and whether it frees something; `rates` — what each user has spent;
 //! * [`watchers`] — the watchers and open calls of each user;
-//! * `prefixes` — the checks before a write is proposed; `shares` — what a prefix gets of file and memory;
+//! * `prefixes` — the checks before a write is proposed; [`shares`] — what a prefix gets of file and memory;
 //! * [`flags`] — replicates `--prefix-quotas`; [`report`] — how full each limit is.
 
 pub mod flags;
@@ -15,7 +15,7 @@ mod prefixes;
 mod rates;
 pub mod report;
 mod requests;
-mod shares;
+pub mod shares;
 pub mod watchers;
 
 use std::net::{IpAddr, SocketAddr};
@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
+use foldhash::HashMap;
+use parking_lot::Mutex;
 use quorate_edge::listen::limits::network;
 use quorate_runtime::memory_plan::Plan;
 use quorate_store::command::LIMITS_KNOWN;
@@ -33,6 +35,7 @@ use quorate_types::proto::inspectpb::Limit;
 
 use self::prefixes::Prefixes;
 use self::rates::Rates;
+use self::shares::Space;
 use self::watchers::Watchers;
 use crate::member::Member;
 use crate::request_limits::RequestLimits;
@@ -43,6 +46,8 @@ pub struct Tenants {
     rates: Rates,
     watchers: Arc<Watchers>,
     prefixes: Prefixes,
+    /// By the quota's ID; see [`shares`].
+    kept: Mutex<HashMap<u32, Space>>,
 }
 
 /// The replicated limits together with this member's flags.
@@ -74,6 +79,7 @@ impl Tenants {
             rates: Rates::new(),
             watchers: Arc::new(Watchers::new(plan)),
             prefixes: Prefixes::new(),
+            kept: Mutex::default(),
         }
     }
 }

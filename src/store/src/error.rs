@@ -1,5 +1,6 @@
 //! Errors of the store.
 
+use quorate_types::refusal::Limit;
 use quorate_types::{ClusterId, Code, Error as ApiError, Status};
 
 use crate::backend;
@@ -59,12 +60,14 @@ impl Error {
     pub fn status(&self) -> Status {
         match self {
             Error::Refused(refusal) => (*refusal).into(),
-            Error::Memory { .. } => Status::new(Code::ResourceExhausted, self.to_string()),
+            Error::Memory { .. } => {
+                Status::new(Code::ResourceExhausted, self.to_string()).because_of(Limit::ResponseSize)
+            }
             Error::Backend(backend::Error::Corrupt { .. })
             | Error::NotDefragmented(backend::Error::Corrupt { .. })
             | Error::Corrupt { .. } => Status::new(Code::DataLoss, self.to_string()),
             Error::NotDefragmented(backend::Error::NoSpaceForCopy) => {
-                Status::new(Code::ResourceExhausted, self.to_string())
+                Status::new(Code::ResourceExhausted, self.to_string()).because_of(Limit::DiskFull)
             }
             Error::SnapshotInProgress | Error::Defragmenting => Status::new(Code::Unavailable, self.to_string()),
             Error::Backend(_)

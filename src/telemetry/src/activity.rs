@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! gRPC, gateway, console ─► v3::Tracked ─┐
-//! v2 API ─────────────────► v2::Tracked ─┴─► traffic, audit
+//! v2 API ─────────────────► v2::Tracked ─┴─► traffic, refusals, audit
 //! ```
 //!
 //! * [`v3`], [`v2`] — follow one request, also if its caller gives up; `wire` reads fields without decoding a message;
@@ -20,8 +20,11 @@ pub mod v2;
 pub mod v3;
 pub mod wire;
 
+use std::sync::Arc;
+
 use quorate_runtime::logging::LOG_FLUSH_TIMEOUT;
 use quorate_runtime::metrics::{Kind, Page, Source};
+use quorate_runtime::refusals::Refusals;
 
 use self::audit::Audit;
 use self::traffic::Traffic;
@@ -29,6 +32,7 @@ use quorate_config::Config;
 
 pub struct Activity {
     pub traffic: Traffic,
+    pub refusals: Arc<Refusals>,
     audit: Option<Audit>,
 }
 
@@ -36,6 +40,7 @@ impl Activity {
     pub fn open(config: &Config) -> anyhow::Result<Self> {
         Ok(Self {
             traffic: Traffic::new(),
+            refusals: Arc::default(),
             audit: config
                 .audit
                 .as_ref()
@@ -63,6 +68,7 @@ impl Activity {
 
 impl Source for Activity {
     fn write(&self, page: &mut Page) {
+        self.refusals.write(page);
         page.single(
             "quorate_audit_dropped_lines_total",
             "Lines of the audit log that were lost because its output was blocked or failed.",

@@ -164,6 +164,7 @@ pub mod transport {
             Code::ResourceExhausted,
             format!("grpc: received message larger than max ({got} vs. {limit})"),
         )
+        .because_of(crate::refusal::Limit::RequestSize)
     }
 
     pub fn unknown_method(service: &str, method: &str) -> Status {

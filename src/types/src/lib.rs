@@ -6,6 +6,8 @@
 //! * [`key_range`]: the meaning of `key` and `range_end`, shared by all calls;
 //! * [`code`], [`status`]: a gRPC code, and a code with its text;
 //! * [`error`]: every text that a client can match on, with its code;
+//! * [`refusal`]: the limits because of which a member refuses a client; [`warning`]: the outages that it foresees;
+//! * [`key_pin`]: the roles that tie a user to the key of its certificate;
 //! * [`url`]: the URLs of members;
 //! * [`id_derivation`]: etcd's hashes for the ids of members and clusters;
 //! * [`encoding`]: decodes text files as editors save them; [`pem`]: finds the sections of certificate and key files;
@@ -28,12 +30,14 @@ pub mod error;
 pub mod go;
 pub mod id_derivation;
 pub mod ids;
+pub mod key_pin;
 pub mod key_range;
 pub mod limits;
 pub mod list;
 pub mod password;
 pub mod pem;
 pub mod redact;
+pub mod refusal;
 mod requests;
 pub mod schema;
 pub mod size;
@@ -41,6 +45,7 @@ pub mod status;
 pub mod txn;
 pub mod url;
 pub mod version;
+pub mod warning;
 
 /// The messages of `proto/`, one module per protobuf package.
 pub mod proto {

@@ -1,5 +1,6 @@
 //! A gRPC status: the code and the text that clients match on.
 
+use crate::refusal::Refusal;
 use crate::{Code, Error};
 use std::borrow::Cow;
 use std::fmt;
@@ -11,6 +12,8 @@ pub struct Status {
     pub message: Cow<'static, str>,
     /// The catalogued error that this status was created from. It is not sent to clients.
     pub kind: Option<Error>,
+    /// See [`Status::because_of`].
+    pub refusal: Option<Box<Refusal>>,
 }
 
 impl Status {
@@ -19,6 +22,7 @@ impl Status {
             code,
             message: message.into(),
             kind: None,
+            refusal: None,
         }
     }
 

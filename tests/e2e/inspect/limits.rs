@@ -3,6 +3,7 @@
 mod client;
 mod commands;
 mod isolation;
+mod refusals;
 mod shares;
 
 use std::time::{Duration, Instant};

@@ -100,3 +100,33 @@ fn a_permitted_watch_continues_when_users_have_to_log_in() {
     let end = wait_for(async move { forbidden.next::<pb::WatchResponse>(LIMIT).await });
     assert_eq!(end.unwrap_err().code(), tonic::Code::Unavailable);
 }
+
+#[test]
+fn a_pin_makes_other_certificates_of_its_user_worthless() {
+    let site = Site::start();
+    let root = set_up(&site.node.rpc());
+    let leaked = site.client(&["alice".into()]);
+    assert_eq!(refusal(get(&leaked, "a")), "");
+    let current = site.client(&["alice".into()]);
+    let key = KeyPair::from_pem(&std::fs::read_to_string(site.dir.path().join("own.key")).unwrap()).unwrap();
+    let digest = quorate_runtime::tls::files::digest(&rcgen::PublicKeyData::subject_public_key_info(&key));
+    let role = quorate_types::key_pin::role("alice", &digest);
+    manage(
+        &root,
+        "/etcdserverpb.Auth/RoleAdd",
+        pb::AuthRoleAddRequest { name: role.clone() },
+    )
+    .unwrap();
+    let user = "alice".to_owned();
+    manage(
+        &root,
+        "/etcdserverpb.Auth/UserGrantRole",
+        pb::AuthUserGrantRoleRequest { user, role },
+    )
+    .unwrap();
+    assert_eq!(
+        [&current, &leaked].map(|client| refusal(get(client, "a"))),
+        ["", DENIED]
+    );
+    assert_eq!(refusal(put(&leaked, "a")), DENIED);
+}

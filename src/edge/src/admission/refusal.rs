@@ -1,6 +1,7 @@
 //! The reason why a request is not admitted. Each protocol puts the [`Status`] into its own form of an error.
 
 use http::StatusCode;
+use quorate_types::refusal::Limit;
 use quorate_types::{Code, Error, Status};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ impl Cause {
         }
     }
 
-    fn text(self) -> &'static str {
+    pub(super) fn text(self) -> &'static str {
         match self {
             Self::Requests | Self::Evicted => {
                 "too many open requests and watches for the memory limit of this member, try again later"
@@ -77,11 +78,12 @@ impl From<Refusal> for Status {
             Refusal::TooLarge { limit } => Status::new(
                 Code::ResourceExhausted,
                 format!("request body is larger than the {limit} bytes allowed"),
-            ),
+            )
+            .because_of(Limit::RequestSize),
             Refusal::Anonymous(status) => status,
             Refusal::Truncated => Status::new(Code::InvalidArgument, "unexpected EOF"),
             Refusal::Timeout => Error::DeadlineExceeded.into(),
-            Refusal::Overload(cause) => Status::new(Code::ResourceExhausted, cause.text()),
+            Refusal::Overload(cause) => Status::new(Code::ResourceExhausted, cause.text()).because_of(Limit::Overload),
         }
     }
 }

@@ -171,7 +171,7 @@ mod tests {
         let request = request.body(()).unwrap();
         let tls = TlsPeer {
             has_certificate,
-            name: None,
+            ..TlsPeer::default()
         };
         let peer = PeerInfo {
             addr: from.parse().ok(),

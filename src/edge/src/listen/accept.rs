@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use quorate_runtime::pause_detection;
 use quorate_runtime::tls::ServerTls;
 use quorate_types::Backoff;
+use quorate_types::refusal::Limit;
 use tracing::warn;
 
 use super::connection_limit::Slots;
@@ -47,7 +48,6 @@ impl<A> Listener<A> {
 pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, close: Signal) {
     let mut backoff = BACKOFF;
     let mut reported = None;
-    let mut crowded = None;
     let serves_clients = listener.service.port_kind == PortKind::Client;
     let mut cohort = Cohort::new(
         listener.limits.pauses.clone().filter(|_| serves_clients),
@@ -76,9 +76,9 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, cl
                     admitted = admit => admitted,
                 };
                 let Some(slot) = slot else {
-                    if is_due(&mut crowded) {
-                        warn!(remote_addr = ?address, "too many connections from one address; closing new ones");
-                    }
+                    let subject = address.map(|address| address.ip().to_string()).unwrap_or_default();
+                    let refusals = &listener.limits.admission.refusals;
+                    refusals.record(Limit::Connections, &subject, "its connections leave no room for others");
                     continue;
                 };
                 let listener = Arc::clone(&listener);
@@ -95,6 +95,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, cl
             // The peer port runs on the runtime of consensus, which stops before the port is closed.
             Err(error) if tokio::runtime::is_rt_shutdown_err(&error) => return,
             Err(error) => {
+                listener.limits.admission.refusals.count(Limit::Connections);
                 if is_due(&mut reported) {
                     warn!(%error, address = binding.address(), "accept failed; retrying");
                 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_runtime::tls::{AddressError, ServerTls, explain};
+use quorate_runtime::tls::{AddressError, ServerTls, explain, identity};
+use quorate_types::refusal::Limit;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
@@ -99,6 +100,9 @@ pub(super) async fn run<A: Api>(
         Rejected::Handshake { server_name, .. } => server_name.as_deref().unwrap_or_default(),
         _ => "",
     };
+    if matches!(rejected, Rejected::Handshake { .. } | Rejected::Address(_)) && !rejected.is_hang_up() {
+        listener.limits.admission.refusals.count(Limit::Tls);
+    }
     match (&rejected, listener.service.port_kind) {
         (hang_up, _) if hang_up.is_hang_up() => {
             debug!(remote_addr = %remote, error = %hang_up, "the other side closed the connection before it was served");
@@ -338,6 +342,7 @@ async fn handshake(
             TlsPeer {
                 has_certificate: true,
                 name: tls.client_name(certificate),
+                key_digest: identity::key_digest(certificate),
             }
         }
     };

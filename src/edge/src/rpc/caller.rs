@@ -63,6 +63,10 @@ impl<'a> Caller<'a> {
         }
     }
 
+    pub fn certificate_key_digest(self) -> Option<&'a str> {
+        self.0.peer.tls.as_ref()?.key_digest.as_deref()
+    }
+
     /// Records the user that authentication has found, for [`Caller::name`].
     pub fn set_user(self, user: &Bytes) {
         self.0.user.get_or_init(|| user.clone());
@@ -120,6 +124,7 @@ mod tests {
             tls: Some(TlsPeer {
                 has_certificate: true,
                 name: Some("root".into()),
+                key_digest: None,
             }),
         };
         CallContext::new(Arc::new(peer), metadata, None)

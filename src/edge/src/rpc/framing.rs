@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use h2::RecvStream;
 use quorate_types::error::transport;
+use quorate_types::refusal::Limit;
 use quorate_types::{Code, Error, Status};
 
 use super::connection_state::ConnectionState;
@@ -74,7 +75,8 @@ impl ReadError {
                 InflateError::TooLong => Status::new(
                     Code::ResourceExhausted,
                     format!("grpc: received message after decompression larger than max {limit}"),
-                ),
+                )
+                .because_of(Limit::RequestSize),
             },
             ReadError::BadFlag(flag) => Status::new(
                 Code::Internal,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_edge::rpc::Caller;
 use quorate_store::Store;
 use quorate_store::tables::auth::Password;
-use quorate_types::Error;
+use quorate_types::{Error, key_pin};
 
 use super::login_without_quorum::RecoveryTokens;
 use super::passwords::{Passwords, Secret};
@@ -38,17 +38,23 @@ impl Users {
 
     /// The user who makes a request; `None` if the caller names none. `revision` is the store's auth revision.
     pub fn identify(&self, store: &Store, revision: u64, caller: Caller<'_>) -> Result<Option<CallerIdentity>, Error> {
-        let session = match caller.token() {
-            Some(token) => self
-                .tokens
-                .session(store, token.expose())
-                .ok_or(Error::InvalidAuthToken)?,
-            None => match (&self.certificates, caller.certificate_name()) {
-                (Some(sessions), Some(name)) => of_certificate(sessions, name),
-                _ => return Ok(None),
-            },
+        if let Some(token) = caller.token() {
+            let session = self.tokens.session(store, token.expose());
+            return session
+                .ok_or(Error::InvalidAuthToken)?
+                .identity(store, revision)
+                .map(Some);
+        }
+        let (Some(sessions), Some(name)) = (&self.certificates, caller.certificate_name()) else {
+            return Ok(None);
         };
-        session.identity(store, revision).map(Some)
+        let mut identity = of_certificate(sessions, name).identity(store, revision)?;
+        // A certificate that its user has revoked is like that of a deleted user.
+        let key = caller.certificate_key_digest();
+        identity
+            .permissions
+            .take_if(|user| !key_pin::accepts(name, &user.roles, key));
+        Ok(Some(identity))
     }
 
     /// Checks a password, and returns what the user's token follows from. `from` is the client's address.

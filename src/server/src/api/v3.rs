@@ -105,7 +105,11 @@ impl rpc::Api for Services {
     }
 
     fn refused_unread(&self, method: Method, call: &CallContext, status: &Status) {
-        if let Some(audit) = self.state.started_member().and_then(|member| member.activity.audit()) {
+        let Some(member) = self.state.started_member() else {
+            return;
+        };
+        member.activity.record_refusal(call.caller(), status);
+        if let Some(audit) = member.activity.audit() {
             audit.refused_unread(call.caller(), method, status);
         }
     }

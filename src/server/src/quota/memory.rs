@@ -5,23 +5,19 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::metrics::{Kind, Page, labels};
 use quorate_store::command::Command;
 use quorate_store::{MemoryDemand, Reservation, ReservedMemory, Store};
+use quorate_types::refusal::{Limit, Refusal};
 use quorate_types::{Code, Error, Status};
-use tracing::warn;
 
 /// An upper bound up to this size is reserved as it is, which saves a look at the keys.
 const ROUGH_BYTES: usize = 8 << 10;
 
 /// A deletion up to this size is accepted on a state of any size, because nothing else can shrink the state.
 const SMALL_DELETION_BYTES: usize = 2 << 20;
-
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct MemoryQuota {
     state_bytes: usize,
@@ -30,7 +26,6 @@ pub struct MemoryQuota {
     loaded_bytes: usize,
     reserved: Arc<ReservedMemory>,
     refusals: AtomicU64,
-    warned: Mutex<Option<Instant>>,
 }
 
 /// The limit that a command would exceed.
@@ -50,7 +45,6 @@ impl MemoryQuota {
             loaded_bytes: plan.loaded_values,
             reserved: Arc::default(),
             refusals: AtomicU64::new(0),
-            warned: Mutex::default(),
         }
     }
 
@@ -104,12 +98,8 @@ impl MemoryQuota {
 
     pub fn refuse(&self, store: &Store, full: Full) -> Status {
         self.refusals.fetch_add(1, Ordering::Relaxed);
-        // The warning's advice would not help this request.
-        if !matches!(full, Full::LoadedValues) {
-            self.warn(store);
-        }
         let used = store.footprint();
-        match full {
+        let status = match full {
             // etcd's clients recognise this error by its exact text.
             Full::State => Error::NoSpace.into(),
             Full::V2Keys => Status {
@@ -138,25 +128,25 @@ impl MemoryQuota {
                     self.loaded_bytes
                 ),
             ),
+        };
+        // Deleting keys would not help this request.
+        if matches!(full, Full::LoadedValues) {
+            return status.because_of(Limit::ResponseSize);
         }
-    }
-
-    fn warn(&self, store: &Store) {
-        let mut warned = self.warned.lock();
-        if warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
-            return;
-        }
-        *warned = Some(Instant::now());
-        let used = store.footprint();
-        warn!(
-            quota_bytes = self.state_bytes,
-            v2_quota_bytes = self.v2_bytes,
-            index_bytes = used.index,
-            leases_bytes = used.leases,
-            auth_bytes = used.auth,
-            v2_keys_bytes = used.v2_keys,
-            "refused a write that exceeds the memory quota; delete keys and compact, or raise the memory limit"
+        let cause = format!(
+            "the state takes {} of {} bytes: index {}, leases {}, users {}, v2 keys {} of {}",
+            used.total(),
+            self.state_bytes,
+            used.index,
+            used.leases,
+            used.auth,
+            used.v2_keys,
+            self.v2_bytes,
         );
+        status.because_of(Refusal {
+            cause: Some(cause),
+            ..Limit::MemoryQuota.into()
+        })
     }
 
     pub fn write_metrics(&self, store: &Store, page: &mut Page) {

@@ -7,6 +7,8 @@ use quorate_edge::listen::ListenLimits;
 use quorate_edge::{admission, rpc};
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::pause_detection::Detector;
+use quorate_runtime::refusals::Refusals;
+use std::sync::Arc;
 
 /// One client address never gets the last 64 connections, so that peers, probes and the operator can still connect.
 const CONNECTIONS_RESERVED: usize = 64;
@@ -36,11 +38,12 @@ pub(super) fn rpc_limits(config: &Config, plan: &Plan) -> rpc::Limits {
     }
 }
 
-pub(super) fn listen_limits(config: &Config, plan: &Plan) -> anyhow::Result<ListenLimits> {
+pub(super) fn listen_limits(config: &Config, plan: &Plan, refusals: &Arc<Refusals>) -> anyhow::Result<ListenLimits> {
     let pauses = Detector::start(config.request_timeout()).context("start the pause detector")?;
     let descriptors = descriptors::limit().saturating_sub(descriptors::RESERVED);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
     let mut admission = admission::Limits::of(plan);
+    admission.refusals = refusals.clone();
     // A transaction without nesting may always have `--max-txn-ops` in each of its three lists.
     admission.elements_max = admission.elements_max.max(config.max_txn_ops.saturating_mul(3));
     let connections_max = descriptors.min(admission.connections_max().saturating_add(CONNECTIONS_RESERVED));

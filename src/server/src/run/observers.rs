@@ -111,6 +111,7 @@ impl Source for MemberMetrics {
         if let Some(member) = member {
             member.memory_quota.write_metrics(&member.store, page);
             crate::tenants::report::write_metrics(member, page);
+            member.warnings.write_metrics(page);
         }
     }
 }

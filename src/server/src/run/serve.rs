@@ -34,6 +34,8 @@ pub(super) async fn serve(
     tasks.spawn(auto_compaction::report(member.clone()));
     tasks.spawn(access::background::run(member.clone()));
     tasks.spawn(crate::tenants::flags::replicate(member.clone()));
+    tasks.spawn(crate::tenants::shares::keep_room(member.clone()));
+    tasks.spawn(crate::warnings::run(member.clone(), config.clone()));
     tasks.spawn(defragment::below_quota(member.clone()));
     tasks.spawn(store_format::follow_cluster(member.clone()));
     if config.auto_disarm_nospace {

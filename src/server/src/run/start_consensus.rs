@@ -31,7 +31,7 @@ use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::exits::PeerExits;
 use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory_plan::Plan;
-use quorate_runtime::tls::ServerTls;
+use quorate_runtime::tls::Certificates;
 use quorate_store::apply::Operations;
 use quorate_store::command::{FIRST_LEVEL, FOUNDERS_KNOWN, LEVEL_MAX};
 use quorate_store::event::{EventBatch, LeaseEnd};
@@ -57,8 +57,7 @@ pub(super) struct Starting {
     pub plan: Plan,
     pub users: Users,
     pub observers: Observers,
-    /// Those of the listeners.
-    pub certificates: Vec<Arc<ServerTls>>,
+    pub certificates: Certificates,
     /// Receives the changes of v2 keys.
     pub keys: KeyEvents,
     pub peers: PeerPort,

@@ -28,6 +28,7 @@ use quorate_raft::node::RaftRuntime;
 use quorate_runtime::logging::Telemetry;
 use quorate_runtime::memory_plan::{Limit, Plan};
 use quorate_runtime::metrics::Registry;
+use quorate_runtime::tls::{Certificates, ServerTls};
 use quorate_store::command::V2_KNOWN;
 use quorate_telemetry::metrics;
 use quorate_telemetry::metrics::admission::AdmissionMetrics;
@@ -66,13 +67,14 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     let registry = &observers.registry;
     let state = observers.state.clone();
     let listeners = [("client", &tls), ("peer", &peer_tls)];
-    let certificates: Vec<_> = listeners
+    let listeners: Vec<_> = listeners
         .into_iter()
         .filter_map(|(listener, tls)| Some((listener, tls.clone()?)))
         .collect();
-    tokio::spawn(tls::follow(certificates.iter().map(|(_, tls)| tls.clone()).collect()));
-    state.set_listeners(certificates.clone());
-    registry.add_source(Arc::new(metrics::tls::Certificates(certificates.clone())));
+    let certificates = all_certificates(config, &listeners, &dialer);
+    tokio::spawn(tls::follow(certificates.clone()));
+    state.set_listeners(listeners);
+    registry.add_source(Arc::new(metrics::tls::CertificateMetrics(certificates.clone())));
     registry.add_source(Arc::new(metrics::capacity::Capacity::new(config, plan.limit)));
     let waiters = Arc::new(Waiters::new(plan.v2_history.saturating_mul(2)));
     registry.add_source(waiters.clone());
@@ -81,7 +83,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
 
     let (key, gate) = Gate::closed();
     let ops = ops(config, &state, registry);
-    let server = Server::new(listen_limits(config, &plan)?);
+    let server = Server::new(listen_limits(config, &plan, &observers.activity.refusals)?);
     registry.add_source(Arc::new(AdmissionMetrics(server.admission().clone())));
     let stopping = Signal::default();
     let services = Services::new(state.clone(), config.enable_grpc_reflection);
@@ -116,7 +118,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         plan,
         users,
         observers,
-        certificates: certificates.into_iter().map(|(_, tls)| tls).collect(),
+        certificates,
         keys,
         peers,
         dialer,
@@ -124,6 +126,18 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         reporter,
     };
     Ok((frontend, starting))
+}
+
+fn all_certificates(config: &Config, listeners: &[(&'static str, Arc<ServerTls>)], dialer: &Dialer) -> Certificates {
+    let mut all = Certificates::new();
+    for (name, tls) in listeners {
+        all.push((name, tls.clone()));
+    }
+    // Without a file of its own, the dialler presents the certificate of the peer listener.
+    if let Some(tls) = dialer.tls().filter(|_| config.peer_tls.client_cert_file.is_some()) {
+        all.push(("peer-client", tls));
+    }
+    all
 }
 
 fn plan_memory(config: &Config) -> Plan {

@@ -13,10 +13,10 @@ use quorate_store::mvcc::tally::{Delta, Tally};
 use quorate_store::tables::leases::LEASE_BYTES;
 use quorate_store::tables::limits::{InForce, Quota, Resource};
 use quorate_types::proto::etcdserverpb::{PutRequest, TxnRequest, request_op::Request};
+use quorate_types::refusal::{Limit, Refusal};
 use quorate_types::{Error, Status};
 use smallvec::SmallVec;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
 
 use super::Merged;
 use super::shares::{Room, Space};
@@ -127,7 +127,7 @@ impl Member {
                     has_caught_up = true;
                 }
                 Err(Obstacle::PendingWrites(_)) if began.elapsed() > self.limits.request_timeout => {
-                    return Err(self.tenants.rates.refuse());
+                    return Err(self.tenants.rates.refuse().because_of(Limit::Queue));
                 }
                 Err(Obstacle::PendingWrites(id)) if turn.is_none() => {
                     turn = Some(self.tenants.prefixes.slot(id).turn.lock().await)
@@ -196,6 +196,7 @@ impl Member {
                 if !merged.are_quotas_replicated {
                     check_quota(quota, used, delta, pending)?;
                 }
+                let room = self.room_of(quota, used, room);
                 check_share(quota, used, Space::of_write(command, delta), delta, pending, room)?;
                 if !has_turn && !delta.halves() && self.tenants.prefixes.slot(quota.id).turn.try_lock().is_err() {
                     return Err(Obstacle::PendingWrites(quota.id));
@@ -241,23 +242,28 @@ impl Member {
 
     /// `full` is `None` if the prefix has room again by now.
     fn refuse(&self, command: &Command, full: Option<(&Quota, Resource)>) -> Status {
+        self.tenants.prefixes.refusals.fetch_add(1, Ordering::Relaxed);
         let cause = full.map_or_else(
             || Error::QuotaExceeded.to_string(),
             |(quota, resource)| cause(quota, resource),
         );
-        // Ever more rarely, because a client may retry in a loop.
-        let refusals = self.tenants.prefixes.refusals.fetch_add(1, Ordering::Relaxed) + 1;
-        if refusals.is_power_of_two() {
-            warn!(cause, refusals, "refused a write because of the quota of its prefix");
-        }
-        match command {
+        let status = match command {
             Command::V2Write(_) => Status {
                 message: format!("{}: {cause}", Error::NoSpace).into(),
                 ..Error::V2NoSpace.into()
             },
             // etcd's clients recognise this error by its exact text.
             _ => Error::NoSpace.into(),
-        }
+        };
+        status.because_of(Refusal {
+            limit: match full {
+                Some((_, Resource::History)) => Limit::PrefixHistory,
+                Some((_, Resource::Memory)) => Limit::PrefixMemory,
+                Some((_, Resource::Bytes | Resource::Keys)) | None => Limit::PrefixQuota,
+            },
+            subject: full.map(|(quota, _)| String::from_utf8_lossy(&quota.prefix).into_owned()),
+            cause: Some(cause),
+        })
     }
 }
 

@@ -25,7 +25,9 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
             .store
             .v2(|tree| tree.tally(&quota.prefix))
             .is_some_and(|v2| v2.keys > 0);
-        let share = member.room(has_v2).share();
+        let room = member.room(has_v2);
+        let share = room.share();
+        let kept = member.room_of(quota, used, room).kept;
         let file_bytes = Space::of_prefix(used).file;
         PrefixQuota {
             prefix: quota.prefix.clone(),
@@ -35,12 +37,11 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
             keys: used.keys,
             keys_max: quota.keys,
             history_bytes: file_bytes,
-            history_quota_bytes: member
-                .limits
-                .quota_bytes
-                .map_or(0, |_| reachable(file_bytes, share.file, SHARE_OF_FREE.file)),
+            history_quota_bytes: member.limits.quota_bytes.map_or(0, |_| {
+                reachable(file_bytes, share.file, SHARE_OF_FREE.file).max(kept.file)
+            }),
             memory_bytes: used.memory_bytes,
-            memory_quota_bytes: reachable(used.memory_bytes, share.memory, SHARE_OF_FREE.memory),
+            memory_quota_bytes: reachable(used.memory_bytes, share.memory, SHARE_OF_FREE.memory).max(kept.memory),
         }
     };
     let visible = merged

@@ -9,10 +9,16 @@
 //! ```
 //!
 //! A deletion takes space too, and no limit refuses it. So its space is set aside for as long as the key exists.
+//!
+//! A share shrinks as others grow, and can fall below what its tenant uses. So each tenant also *keeps* a little room
+//! above its usage, which it earns while it is within its share. The reserve covers the kept room of all tenants.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_store::command::Command;
 use quorate_store::mvcc::tally::{Delta, Tally, VERSION_BYTES};
-use quorate_store::tables::limits::Resource;
+use quorate_store::tables::limits::{Quota, Resource};
 
 use crate::member::Member;
 
@@ -23,6 +29,9 @@ pub(super) const SHARE_OF_FREE: Space = Space { file: 1, memory: 2 };
 const LIVE_DIVISOR: u64 = 8;
 
 const FILE_RESERVE_BYTES: u64 = 4 << 20;
+/// All tenants together keep this fraction of file and memory.
+const KEPT_DIVISOR: Space = Space { file: 32, memory: 64 };
+const KEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The fraction of the memory for stored state that is in reserve.
 const MEMORY_RESERVE_DIVISOR: u64 = 16;
 /// With nothing free, a tenant may still use this fraction of what is left of the reserve.
@@ -49,9 +58,45 @@ pub(super) struct Room {
     reserve: Space,
     /// The file shows the overhead of these bytes only after the next commit.
     uncommitted_bytes: u64,
+    /// What one tenant uses, and up to where it may grow whatever its share is. Both are 0 without a tenant.
+    own: Space,
+    pub kept: Space,
+}
+
+/// Lets tenants earn their room while they don't write. Runs until the future is dropped.
+pub async fn keep_room(member: Arc<Member>) {
+    loop {
+        tokio::time::sleep(KEEP_INTERVAL).await;
+        let Some(merged) = member.merged_limits() else { continue };
+        let quotas = &merged.limits.quotas;
+        for quota in quotas.values() {
+            member.room_of(quota, member.store.tally(&quota.prefix), member.room(false));
+        }
+        let mut kept = member.tenants.kept.lock();
+        if kept.len() > quotas.values().count() {
+            kept.retain(|id, _| quotas.values().any(|quota| quota.id == *id));
+        }
+    }
 }
 
 impl Member {
+    /// The room as one tenant has it, which uses `used`. Updates what that tenant keeps.
+    pub(super) fn room_of(&self, quota: &Quota, used: Tally, room: Room) -> Room {
+        let whole = Space {
+            file: self.limits.quota_bytes.unwrap_or(u64::MAX),
+            memory: self.memory_quota.state_bytes() as u64,
+        };
+        let mut all = self.tenants.kept.lock();
+        let before = *all.entry(quota.id).or_default();
+        let tenants = all.len() as u64;
+        let step = whole.with(KEPT_DIVISOR, |whole, divisor| whole / divisor / tenants);
+        let own = Space::of_prefix(used);
+        let earned = before.with(room.share(), u64::max);
+        let kept = own.with(step, u64::saturating_add).with(earned, u64::min);
+        all.insert(quota.id, kept);
+        Room { own, kept, ..room }
+    }
+
     pub(super) fn room(&self, is_v2: bool) -> Room {
         let occupancy = self.store.occupancy();
         // The quota of the backend leaves out the v2 events, but the volume has to hold them.
@@ -67,7 +112,9 @@ impl Member {
             memory: state_bytes.saturating_sub(used.memory + occupancy.tombstones.memory_bytes()),
         };
         let reserve = Space {
-            file: FILE_RESERVE_BYTES.min(file_bytes / 4),
+            file: FILE_RESERVE_BYTES
+                .min(file_bytes / 4)
+                .max(file_bytes / KEPT_DIVISOR.file),
             memory: state_bytes / MEMORY_RESERVE_DIVISOR,
         };
         if is_v2 {
@@ -79,6 +126,8 @@ impl Member {
             unused,
             reserve,
             uncommitted_bytes: occupancy.uncommitted_bytes,
+            own: Space::default(),
+            kept: Space::default(),
         }
     }
 }
@@ -87,9 +136,12 @@ impl Room {
     /// What one tenant may use.
     pub fn share(&self) -> Space {
         let of_free = self.free().with(SHARE_OF_FREE, u64::saturating_mul);
-        of_free.with(self.unused, |of_free, unused| {
+        let share = of_free.with(self.unused, |of_free, unused| {
             of_free.max(unused / SMALL_TENANT_DIVISOR)
-        })
+        });
+        // Keys without a quota can use up the reserve, and a tenant must not be the one that fills the member.
+        let available = self.own.with(self.unused, |own, unused| own.saturating_add(unused / 2));
+        share.with(self.kept.with(available, u64::min), u64::max)
     }
 
     /// A write that shrinks its prefix adds history, too, and a value can shrink by one byte a million times. So such a

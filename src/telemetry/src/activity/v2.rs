@@ -11,6 +11,7 @@ use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 use quorate_runtime::logging::audit::Priority;
+use quorate_types::Status;
 
 use super::Activity;
 use super::audit::{Entry, Line};
@@ -141,6 +142,9 @@ impl<'a> Tracked<'a> {
         let key = self.key();
         let user = self.caller.name();
         let address = self.caller.socket_address();
+        if let Some(refusal) = response.and_then(|response| response.extensions().get::<Status>()) {
+            activity.refusals.record_status(refusal, user, address);
+        }
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
         let operation = self.method();
         let now = Instant::now();

@@ -67,6 +67,9 @@ impl<'a> Tracked<'a> {
         let Some(request) = self.request.take() else { return };
         let activity = self.activity;
         let method = self.method;
+        if let Err(status) = result {
+            activity.record_refusal(self.caller, status);
+        }
         let is_read = match method {
             Method::KvTxn => !txn_writes(&request),
             Method::KvRangeStream | Method::ElectionObserve => true,
@@ -152,6 +155,11 @@ impl Drop for Tracked<'_> {
 }
 
 impl Activity {
+    /// Does nothing unless a limit has caused the status.
+    pub fn record_refusal(&self, caller: Caller<'_>, status: &Status) {
+        self.refusals.record_status(status, caller.name(), caller.address());
+    }
+
     /// Counts a part of a stream's response.
     pub fn sent(&self, caller: Caller<'_>, key: Option<&[u8]>, bytes: usize) {
         let counts = Counts {
@@ -163,6 +171,9 @@ impl Activity {
 
     /// Records one request of a watch stream or a keepalive stream.
     pub fn streamed(&self, caller: Caller<'_>, watch: Option<&WatchCreateRequest>, refusal: Option<&Status>) {
+        if let Some(status) = refusal {
+            self.record_refusal(caller, status);
+        }
         let counts = Counts {
             requests: 1,
             errors: u64::from(refusal.is_some()),

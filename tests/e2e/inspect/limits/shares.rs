@@ -115,3 +115,19 @@ fn a_prefix_that_is_filled_halved_and_deleted_leaves_room_to_the_others() {
         assert_room("/b/after-deleting");
     }
 }
+
+#[test]
+fn a_tenant_keeps_room_that_its_neighbour_cannot_take() {
+    let flags = ["--quota-backend-bytes=64Mi", "--prefix-quotas=/busy/=1Mi,/calm/=20Mi"];
+    let test = start_with(|config| flags.iter().fold(config, |config, flag| config.flag(flag)));
+    let rpc = test.node.rpc();
+    let put = |key: &'static str, bytes| {
+        let rpc = rpc.clone();
+        wait_for(async move { support::put(&rpc, key, noise(bytes)).await })
+    };
+    (0..25).for_each(|_| drop(put("/calm/a", 1_000_000).unwrap()));
+    assert!((0..64).any(|_| put("/busy/a", 1_000_000).is_err()));
+    (0..20).for_each(|_| drop(put("/calm/b", 1000).unwrap()));
+    // The room is no second share.
+    assert!((0..3).any(|_| put("/calm/a", 1_000_000).is_err()));
+}

@@ -146,6 +146,8 @@ impl Line {
     pub fn outcome(&self) -> Outcome {
         match self.result.as_str() {
             "OK" | "200" | "201" => Outcome::Done,
+            // A quota has refused a v2 write.
+            "507" => Outcome::Refused,
             result if OPEN_RESULTS.contains(&result) || result.starts_with('5') => Outcome::Open,
             _ => Outcome::Refused,
         }
@@ -233,4 +235,20 @@ fn decoded<'a>(text: &'a str, base64: &Option<String>) -> Cow<'a, [u8]> {
 fn without_slashes(path: &[u8]) -> &[u8] {
     let path = path.strip_prefix(b"/").unwrap_or(path);
     path.strip_suffix(b"/").unwrap_or(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_the_server_errors_of_v2_only_a_full_quota_is_a_refusal() {
+        for (result, is_open) in [("507", false), ("500", true)] {
+            let line = Line {
+                result: result.to_owned(),
+                ..Line::default()
+            };
+            assert_eq!(line.outcome() == Outcome::Open, is_open, "{result}");
+        }
+    }
 }

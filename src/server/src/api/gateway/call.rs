@@ -58,6 +58,7 @@ mod tests {
             tls: Some(TlsPeer {
                 has_certificate: true,
                 name: Some("root".to_owned()),
+                key_digest: None,
             }),
         };
         context(&headers.collect(), Arc::new(peer))

@@ -5,6 +5,7 @@ use quorate_edge::admission::{Charge, Received, Refusal, Ticket};
 use quorate_edge::http::RequestBody;
 use quorate_edge::http::body::Framing;
 use quorate_edge::rpc::{Method, Rpc};
+use quorate_types::refusal::Limit;
 use quorate_types::{Code, Status, schema};
 
 use super::json_scanner::Scanner;
@@ -88,10 +89,13 @@ impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Truncated => Self::Invalid("unexpected EOF".to_owned()),
-            Refusal::TooLarge { limit } => Self::Refused(Status::new(
-                Code::ResourceExhausted,
-                format!("the request has more than the {limit} bytes of JSON that --max-request-bytes allows"),
-            )),
+            Refusal::TooLarge { limit } => Self::Refused(
+                Status::new(
+                    Code::ResourceExhausted,
+                    format!("the request has more than the {limit} bytes of JSON that --max-request-bytes allows"),
+                )
+                .because_of(Limit::RequestSize),
+            ),
             other => Self::Refused(other.into()),
         }
     }

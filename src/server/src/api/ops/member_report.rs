@@ -68,6 +68,9 @@ pub struct Serving {
     pub disk_hangs: bool,
     pub committed_index: u64,
     pub alarms: Vec<&'static str>,
+    /// The outages that it foresees.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     pub version: &'static str,
     /// By listener.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

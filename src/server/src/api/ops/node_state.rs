@@ -336,6 +336,7 @@ impl NodeState for State {
             disk_hangs: own_hang(&member.node).is_some(),
             committed_index: raft.committed,
             alarms,
+            warnings: member.warnings.texts(),
             version: version::QUORATE_VERSION,
         };
         Report::serves(&self.name, member.cluster, member.id, serving).with_log_of(member)

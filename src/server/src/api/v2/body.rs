@@ -29,12 +29,15 @@ pub async fn read_form(headers: &HeaderMap, body: RequestBody) -> Result<Receive
     }
     // A value is copied into its command, the log, the tree and the response.
     let limit = FORM_BYTES_MAX.min(body.ticket().limits().body_bytes / 3 * 2);
-    body.collect(limit).await.map_err(|refusal| match refusal {
-        admission::Refusal::TooLarge { limit: FORM_BYTES_MAX } => invalid("http: POST too large".to_owned()),
-        admission::Refusal::TooLarge { limit } => invalid(format!(
-            "http: POST too large: the memory limit of this member allows forms of {limit} bytes"
-        )),
-        other => other.into(),
+    body.collect(limit).await.map_err(|refusal| {
+        let text = match refusal {
+            admission::Refusal::TooLarge { limit: FORM_BYTES_MAX } => "http: POST too large".to_owned(),
+            admission::Refusal::TooLarge { limit } => {
+                format!("http: POST too large: the memory limit of this member allows forms of {limit} bytes")
+            }
+            other => return other.into(),
+        };
+        invalid(text).caused_by(refusal.into())
     })
 }
 

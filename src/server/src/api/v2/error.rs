@@ -46,6 +46,8 @@ pub struct KeyError {
     index: u64,
     /// For the metrics, if the status does not tell it.
     outcome: Option<Outcome>,
+    /// For the metrics and the log, if a limit has caused the error.
+    refusal: Option<Box<Status>>,
 }
 
 impl KeyError {
@@ -62,12 +64,20 @@ impl KeyError {
             cause: cause.into(),
             index: 0,
             outcome: None,
+            refusal: None,
         }
     }
 
     /// A write for which there is no room. The status is not 500, because etcd's client reports that as "no leader".
-    pub fn full(cause: impl Into<Vec<u8>>) -> Self {
-        Self::new(Refusal::Internal, cause).with_status(507)
+    pub fn full(cause: String) -> Self {
+        Self::new(Refusal::Internal, cause.clone())
+            .with_status(507)
+            .caused_by(Status::new(Code::ResourceExhausted, cause))
+    }
+
+    pub fn caused_by(self, status: Status) -> Self {
+        let refusal = status.limit().map(|_| Box::new(status));
+        Self { refusal, ..self }
     }
 
     fn with_status(self, status: u16) -> Self {
@@ -83,6 +93,9 @@ impl KeyError {
         if let Some(outcome) = self.outcome {
             response.extensions_mut().insert(outcome);
         }
+        if let Some(refusal) = &self.refusal {
+            response.extensions_mut().insert(Status::clone(refusal));
+        }
         response
     }
 }
@@ -96,6 +109,7 @@ impl From<event::Error> for KeyError {
             cause: error.cause.text().into_owned(),
             index: error.index,
             outcome: None,
+            refusal: None,
         }
     }
 }
@@ -107,8 +121,10 @@ impl From<admission::Refusal> for KeyError {
             admission::Refusal::Truncated => (400, Refusal::InvalidForm),
             _ => (refusal.http_status().as_u16(), Refusal::Internal),
         };
-        let cause = Status::from(refusal).message.into_owned();
-        Self::new(code, cause).with_status(status)
+        let cause = Status::from(refusal);
+        Self::new(code, cause.message.as_bytes())
+            .with_status(status)
+            .caused_by(cause)
     }
 }
 
@@ -123,6 +139,12 @@ impl From<Refused> for KeyError {
 
 impl From<Status> for KeyError {
     fn from(status: Status) -> Self {
+        Self::of_status(status.clone()).caused_by(status)
+    }
+}
+
+impl KeyError {
+    fn of_status(status: Status) -> Self {
         if status.is(ApiError::V2NoSpace) {
             return Self::full(status.message.into_owned());
         }

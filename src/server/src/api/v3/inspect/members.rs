@@ -56,17 +56,19 @@ async fn own_part(member: Arc<Member>, request: InspectRequest) -> InspectRespon
 }
 
 fn own_status(member: &Member) -> pb::MemberStatus {
-    let expiries = member
-        .certificates
-        .iter()
-        .filter_map(|tls| tls.reload_status().not_after);
+    let statuses = member.certificates.iter().map(|(_, tls)| tls.reload_status());
+    let expiries = Vec::from_iter(statuses.filter_map(|status| status.expiry));
+    let ends = expiries.iter().map(|expiry| expiry.not_after);
+    let renewals = expiries.iter().map(|expiry| expiry.renewal_due);
     let mut status = pb::MemberStatus {
         version: QUORATE_VERSION.to_owned(),
         applied_index: member.store.applied_index(),
         db_bytes: member.store.sizes().total_bytes,
         db_bytes_in_use: member.store.quota_used_bytes(),
         quota_bytes: member.limits.quota_bytes.unwrap_or_default(),
-        certificate_expiry: expiries.min().unwrap_or_default(),
+        certificate_expiry: ends.min().unwrap_or_default(),
+        certificate_renewal_due: renewals.min().unwrap_or_default(),
+        warnings: member.warnings.texts(),
         backup_time_ms: member.backup_time_ms.load(Ordering::Relaxed),
         keys: member.store.live_keys() as u64,
         v2_bytes: member.store.footprint().v2_keys as u64,
