@@ -169,7 +169,11 @@ impl Source {
         client.ok_or_else(|| Error::Source(Status::unimplemented("it serves only the v2 API")))
     }
 
+    /// Also drops the connection, because one endpoint may be a load balancer in front of all members.
     pub fn use_next_endpoint(&self) {
+        if let Ok(client) = self.client() {
+            client.reconnect();
+        }
         self.current.set((self.current.get() + 1) % self.clients.len().max(1));
     }
 

@@ -287,3 +287,20 @@ fn a_restore_reports_no_later_time_than_the_requested_one() {
         &[&format!("is that of {time}")],
     );
 }
+
+#[test]
+fn a_backup_behind_one_address_leaves_a_member_that_is_cut_off() {
+    let dir = TestDir::new();
+    let mut cluster = Cluster::of(&binary()).members(3).with_links().start();
+    let leader = cluster.wait_leader();
+    let follower = (leader + 1) % 3;
+    let service = super::proxy::Proxy::bind();
+    service.clone().serve(cluster[follower].address(), |_| {});
+    let mut run = Tool::spawn(dir.path(), &format!("{RUN} --endpoints=http://{}", service.address()));
+    run.wait_for("stored a base");
+    cluster.links().isolate(follower);
+    service.prefer(cluster[leader].address());
+    Generator::new().write(&Db::of(&cluster[leader]), 5);
+    wait_for_backup(&dir);
+    run.stop();
+}

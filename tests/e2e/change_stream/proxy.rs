@@ -54,6 +54,11 @@ impl Proxy {
         }
     }
 
+    /// Sends new connections to another server, as a Service does when a pod is no longer ready.
+    pub fn prefer(&self, server: SocketAddr) {
+        *self.redirected_to.lock().unwrap() = Some(server);
+    }
+
     /// Lets open HTTP/2 streams go on, and sends new ones to a new connection. No long response may be on its way.
     pub fn rotate_connections(&self) {
         const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0];

@@ -24,13 +24,15 @@ impl Metrics {
         self.error.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last restorable moment and the last error, for the controller.
+    /// The last restorable moment, the last error and the counters, for the controller.
     pub fn status(&self) -> serde_json::Value {
         let time_ms = Some(self.time_ms.load(Ordering::Relaxed)).filter(|time_ms| *time_ms > 0);
         serde_json::json!({
             "time": time_ms.map(format_time),
             "revision": time_ms.map(|_| self.revision.load(Ordering::Relaxed)),
             "error": *self.error(),
+            "errors": self.errors.load(Ordering::Relaxed),
+            "gaps": self.gaps.load(Ordering::Relaxed),
         })
     }
 
