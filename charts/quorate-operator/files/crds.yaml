@@ -123,11 +123,16 @@ spec:
               monitoring:
                 default:
                   alerts: false
+                  dashboard: false
                   podMonitor: false
-                description: Objects for the Prometheus operator.
+                description: Objects for the Prometheus operator and for Grafana.
                 properties:
                   alerts:
                     default: false
+                    type: boolean
+                  dashboard:
+                    default: false
+                    description: A ConfigMap with the label grafana_dashboard, for Grafana's sidecar.
                     type: boolean
                   labels:
                     additionalProperties:
@@ -137,6 +142,12 @@ spec:
                   podMonitor:
                     default: false
                     type: boolean
+                  runbookUrl:
+                    description: Where you publish docs/runbook.md. Each alert links to its entry there.
+                    maxLength: 1000
+                    nullable: true
+                    pattern: ^[^\s"\\#]+$
+                    type: string
                 type: object
               networkPolicy:
                 default:
@@ -3546,6 +3557,21 @@ spec:
                 maxItems: 50
                 minItems: 1
                 type: array
+              secretTemplate:
+                description: >-
+                  Metadata for the Secret, such as the annotations with which a replicator copies
+                  it to another namespace.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    type: object
+                type: object
             required:
             - cluster
             - permissions

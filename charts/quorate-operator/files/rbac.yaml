@@ -16,14 +16,14 @@ clusters:
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete, list, watch]
-  # volumes of removed members, lost volumes that are replaced, and volumes that grow
+  # volumes of removed members, lost volumes that are replaced, volumes that grow, and their protection from pruning
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [delete, list, patch]
-  # binds new members to the cluster
+  # binds new members to the cluster; only a dashboard that is turned off is deleted
   - apiGroups: [""]
     resources: [configmaps]
-    verbs: [create, get, patch]
+    verbs: [create, delete, get, patch]
   # addresses of members and for clients
   - apiGroups: [""]
     resources: [services]

@@ -19,8 +19,8 @@ pub enum Error {
     #[error(transparent)]
     Kubernetes(#[from] kubernetes::Error),
     #[error(
-        "there is a StatefulSet {0} that does not belong to this QuorateCluster, such as one of the chart: delete this \
-         QuorateCluster, or make it anew under another name"
+        "there is a StatefulSet {0} that does not belong to this QuorateCluster, such as one of the chart: to take over \
+         its volumes, uninstall that release; otherwise delete this QuorateCluster, or make it anew under another name"
     )]
     SetTaken(String),
     #[error(transparent)]
@@ -111,7 +111,7 @@ async fn apply_own<K: Object>(
     }
 }
 
-/// Creates or deletes the NetworkPolicy and the objects of the Prometheus operator.
+/// Creates or deletes the NetworkPolicy, the objects of the Prometheus operator, and the dashboard.
 pub async fn optional_objects(namespace: &Namespace, defaults: &Defaults, owner: &QuorateCluster) -> Result<(), Error> {
     let cluster = Cluster::new(owner, &defaults.domain);
     let spec = &owner.spec;
@@ -122,6 +122,7 @@ pub async fn optional_objects(namespace: &Namespace, defaults: &Defaults, owner:
         ),
         (spec.monitoring.pod_monitor, monitoring::pod_monitor(&cluster)),
         (spec.monitoring.alerts, monitoring::alerts(&cluster)),
+        (spec.monitoring.dashboard, monitoring::dashboard(&cluster)),
     ] {
         let found = namespace.get_dynamic(&object).await?;
         match (
@@ -129,8 +130,8 @@ pub async fn optional_objects(namespace: &Namespace, defaults: &Defaults, owner:
             found.map(|found| (ownership::is_own(&found, &cluster), found)),
         ) {
             (true, Some((false, _))) => {
+                let name = object.name_any();
                 let kind = object.types.unwrap_or_default().kind;
-                let name = cluster.name;
                 return Err(NameConflict { kind, name }.into());
             }
             (true, _) => namespace.apply_dynamic(&object).await?,

@@ -31,6 +31,8 @@ pub const AVAILABLE: &str = "Available";
 pub const DEGRADED: &str = "Degraded";
 pub const PROGRESSING: &str = "Progressing";
 pub const CA_ROTATING: &str = "CARotating";
+/// A member foresees an outage. The cluster stays ready, because it still serves.
+pub const OUTAGE_AHEAD: &str = "OutageAhead";
 /// The reason for which a requested rotation does not begin.
 pub const NOT_OWN_CA: &str = "NotOwnCA";
 /// With [`STALLED`], these two sum up the others for Helm, Flux and all else that uses kstatus.
@@ -38,7 +40,7 @@ pub const READY: &str = "Ready";
 pub const RECONCILING: &str = "Reconciling";
 
 /// All types that a cluster may have.
-pub const KINDS: [&str; 11] = [
+pub const KINDS: [&str; 12] = [
     READY,
     RECONCILING,
     STALLED,
@@ -47,6 +49,7 @@ pub const KINDS: [&str; 11] = [
     DEGRADED,
     CERTIFICATES,
     CA_ROTATING,
+    OUTAGE_AHEAD,
     "EvenMembers",
     "UnknownMembers",
     "SharedNode",

@@ -13,6 +13,7 @@
 //! * [`tasks`] — backups and users; [`progress`] — their state; [`volumes`] — volume growth;
 //! * [`release`] — the objects that the controller shares with Helm;
 //! * [`bootstrap_guard`] — no second cluster beside old volumes; [`ownership`] — no write to the objects of others;
+//! * [`claim_protection`] — no pruning of volumes;
 //! * [`certificates`], [`secrets`] — which certificates are due, and the Secrets that hold them;
 //! * [`reconcile`] — the rounds of one cluster; [`watch`] finds the clusters;
 //! * [`conditions`], [`events`], [`metrics`], [`health`] — reports for users and Prometheus;
@@ -27,6 +28,7 @@
 
 pub mod apply;
 pub mod bootstrap_guard;
+pub mod claim_protection;
 pub mod conditions;
 pub mod crd;
 pub mod events;

@@ -71,6 +71,9 @@ pub struct JobResult {
     pub cluster_id: Option<String>,
     pub replaces_data: bool,
     pub error: Option<String>,
+    /// Of a continuous backup, since its start.
+    pub errors: u64,
+    pub gaps: u64,
 }
 
 /// The pending response of a member.
@@ -136,6 +139,8 @@ pub struct Report {
     pub differs: bool,
     pub disk_hangs: bool,
     pub alarms: Vec<String>,
+    /// The outages that it foresees.
+    pub warnings: Vec<String>,
     pub version: Option<String>,
     /// By listener: `client` and `peer`.
     pub tls: BTreeMap<String, TlsFiles>,

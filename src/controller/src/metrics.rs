@@ -2,8 +2,10 @@
 
 use k8s_openapi::jiff::Timestamp;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Result};
+use quorate_pki::utc::unix_secs;
 use quorate_runtime::metrics::Registry;
 
+use crate::certificates::Expiry;
 use crate::conditions::{ClusterCondition, KINDS};
 use crate::facts::{MemberState, World};
 
@@ -17,6 +19,9 @@ pub struct Metrics {
     desired: IntGaugeVec,
     serving: IntGaugeVec,
     certificate_expiry: IntGaugeVec,
+    certificate_renewal_due: IntGaugeVec,
+    backup_errors: IntCounterVec,
+    backup_gaps: IntCounterVec,
     backup_failing: IntGaugeVec,
     backup_time: IntGaugeVec,
 }
@@ -60,6 +65,20 @@ impl Metrics {
                 "quorate_controller_backup_last_restorable_timestamp_seconds",
                 "Unix time of the last moment that a continuous QuorateBackup can restore; 0 if there is none.",
             )?,
+            backup_errors: registry.counter_vec(
+                "quorate_controller_backup_errors_total",
+                "Errors that the pods of a continuous QuorateBackup have reported.",
+                &CLUSTER,
+            )?,
+            backup_gaps: registry.counter_vec(
+                "quorate_controller_backup_gaps_total",
+                "Gaps that the pods of a continuous QuorateBackup have reported.",
+                &CLUSTER,
+            )?,
+            certificate_renewal_due: of_cluster(
+                "quorate_controller_cluster_certificate_renewal_due_seconds",
+                "From when the renewal of a certificate of the cluster is overdue, in seconds since 1970.",
+            )?,
             certificate_expiry: of_cluster(
                 "quorate_controller_cluster_certificate_not_after_seconds",
                 "When the first certificate of the cluster expires, in seconds since 1970.",
@@ -89,17 +108,26 @@ impl Metrics {
         }
     }
 
-    /// `time`: only of a continuous backup.
+    /// `time`: only of a continuous backup whose cluster has pods.
     pub fn set_backup(&self, backup: [&str; 2], is_failing: bool, time: Option<Timestamp>) {
         self.backup_failing.with_label_values(&backup).set(is_failing.into());
-        if let Some(time) = time {
-            self.backup_time.with_label_values(&backup).set(time.as_second());
+        match time {
+            Some(time) => self.backup_time.with_label_values(&backup).set(time.as_second()),
+            None => drop(self.backup_time.remove_label_values(&backup)),
         }
+    }
+
+    pub fn add_backup_faults(&self, backup: [&str; 2], errors: u64, gaps: u64) {
+        self.backup_errors.with_label_values(&backup).inc_by(errors);
+        self.backup_gaps.with_label_values(&backup).inc_by(gaps);
     }
 
     pub fn forget_backup(&self, backup: [&str; 2]) {
         for gauge in [&self.backup_failing, &self.backup_time] {
             let _ = gauge.remove_label_values(&backup);
+        }
+        for counter in [&self.backup_errors, &self.backup_gaps] {
+            let _ = counter.remove_label_values(&backup);
         }
     }
 
@@ -113,8 +141,13 @@ impl Metrics {
         self.desired.with_label_values(&cluster).set(world.desired().into());
     }
 
-    pub fn set_certificate_expiry(&self, cluster: [&str; 2], at_unix_secs: i64) {
-        self.certificate_expiry.with_label_values(&cluster).set(at_unix_secs);
+    pub fn set_certificate_expiry(&self, cluster: [&str; 2], expiry: Expiry) {
+        for (gauge, time) in [
+            (&self.certificate_expiry, expiry.not_after),
+            (&self.certificate_renewal_due, expiry.renewal_due),
+        ] {
+            gauge.with_label_values(&cluster).set(unix_secs(time));
+        }
     }
 
     /// Removes the series of all clusters, because another replica reports them now.
@@ -124,16 +157,24 @@ impl Metrics {
             &self.desired,
             &self.serving,
             &self.certificate_expiry,
+            &self.certificate_renewal_due,
             &self.backup_failing,
             &self.backup_time,
         ] {
             gauge.reset();
         }
+        self.backup_errors.reset();
+        self.backup_gaps.reset();
     }
 
     /// Removes the series of a cluster that no longer exists.
     pub fn forget(&self, cluster: [&str; 2]) {
-        for gauge in [&self.desired, &self.serving, &self.certificate_expiry] {
+        for gauge in [
+            &self.desired,
+            &self.serving,
+            &self.certificate_expiry,
+            &self.certificate_renewal_due,
+        ] {
             // It is missing if the cluster never came that far.
             let _ = gauge.remove_label_values(&cluster);
         }

@@ -41,7 +41,7 @@ pub fn is_part_of(object: &impl Resource, cluster: &str) -> bool {
     has_labels(object, &names::selector(cluster))
 }
 
-fn has_labels(object: &impl Resource, labels: &BTreeMap<String, String>) -> bool {
+pub fn has_labels(object: &impl Resource, labels: &BTreeMap<String, String>) -> bool {
     labels
         .iter()
         .all(|(key, value)| object.labels().get(key) == Some(value))

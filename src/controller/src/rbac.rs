@@ -57,13 +57,13 @@ const CLUSTERS: &[Rule] = &[
         "",
         "persistentvolumeclaims",
         &["delete", "list", "patch"],
-        "volumes of removed members, lost volumes that are replaced, and volumes that grow",
+        "volumes of removed members, lost volumes that are replaced, volumes that grow, and their protection from pruning",
     ),
     rule(
         "",
         "configmaps",
-        &["create", "get", "patch"],
-        "binds new members to the cluster",
+        &["create", "delete", "get", "patch"],
+        "binds new members to the cluster; only a dashboard that is turned off is deleted",
     ),
     rule(
         "",

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jiff::civil::DateTime;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -39,7 +38,7 @@ pub enum Error {
 pub struct SecretStatus {
     pub credentials: Option<Credentials>,
     /// When the first certificate of the members and of the controller expires.
-    pub expires: Option<DateTime>,
+    pub expiry: Option<certificates::Expiry>,
     /// An error that the user has to fix. The cluster goes on with what its members have.
     pub fault: Option<CertificateError>,
 }
@@ -98,11 +97,21 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
             let names =
                 ["ca", "peer-ca", "server", "peer", "client"].map(|suffix| format!("{}-{suffix}", cluster.name));
             let read = read(namespace, &names).await?;
+            // A cluster that was a release of the chart keeps its certificates, which have one CA.
+            let is_of_chart = |secret: &Secret| {
+                ownership::is_part_of(secret, &cluster.name)
+                    && !ownership::is_managed(secret, &cluster.name)
+                    && !secret.annotations().contains_key(names::CERT_MANAGER)
+            };
+            let [ca, peer_ca, ..] = &names;
             let settings = Settings {
                 extra_hosts: &cluster.extra_hosts(),
+                has_peer_ca: read.contains_key(peer_ca) || !read.get(ca).is_some_and(is_of_chart),
                 ..Settings::new(cluster.lifetime(), endpoints)
             };
-            let found = found(&read, |secret| ownership::is_managed(secret, &cluster.name));
+            let found = found(&read, |secret| {
+                ownership::is_managed(secret, &cluster.name) || is_of_chart(secret)
+            });
             let changes = certificates::own(cluster.cluster_name(), settings, &found, utc::now())?;
             // The CA lives as long as the data, because clients elsewhere have copies of it.
             let is_owned = cluster.spec.storage.on_delete == OnDelete::Delete;
@@ -162,12 +171,8 @@ async fn protect(
         .iter()
         .filter(|(_, secret)| ownership::is_part_of(*secret, cluster))
     {
-        let mut missing = names::keep_annotations();
-        missing.retain(|key, _| !secret.annotations().contains_key(key));
-        if !missing.is_empty() {
-            namespace
-                .merge::<Secret>(name, &json!({ "metadata": { "annotations": missing } }))
-                .await?;
+        if let Some(patch) = names::keep_patch(secret) {
+            namespace.merge::<Secret>(name, &patch).await?;
         }
     }
     Ok(())
@@ -181,12 +186,12 @@ pub async fn check(namespace: &Namespace, secrets: &SecretNames) -> Result<Secre
     let now = utc::now();
     let mut status = SecretStatus {
         credentials: None,
-        expires: None,
+        expiry: None,
         fault: None,
     };
     for name in &names {
         match certificates::check(name, found.get(name), now) {
-            Ok(end) => status.expires = Some(status.expires.map_or(end, |first| first.min(end))),
+            Ok(own) => status.expiry = Some(status.expiry.map_or(own, |first| first.earlier(own))),
             Err(fault) => status.fault = status.fault.or(Some(fault)),
         }
     }
@@ -214,6 +219,12 @@ pub async fn check(namespace: &Namespace, secrets: &SecretNames) -> Result<Secre
         })
     });
     Ok(status)
+}
+
+/// The digest of the key in a user's certificate; see [`quorate_types::key_pin`].
+pub fn key_digest(certificate: &str) -> Option<String> {
+    let chain = quorate_pki::certificate::read(certificate).ok()?;
+    quorate_runtime::tls::identity::key_digest(&chain.first()?.der)
 }
 
 pub async fn read(namespace: &Namespace, names: &[String]) -> Result<BTreeMap<String, Secret>, kubernetes::Error> {

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 use tracing::warn;
 
+use crate::claim_protection::protect_leftovers;
 use crate::crd::{QuorateBackup, QuorateCluster, QuorateRecovery, QuorateRestore, QuorateUser};
 use crate::kubernetes::Object;
 use crate::objects::names;
@@ -47,7 +48,10 @@ pub async fn run(context: Arc<Context>, namespaces: &[String], stop: impl Future
         [] => vec![None],
         all => all.iter().map(|namespace| Some(namespace.as_str())).collect(),
     };
+    // Dropping the set aborts its tasks.
+    let mut sweeps = JoinSet::new();
     for scope in scopes {
+        sweeps.spawn(protect_leftovers(context.client.clone(), scope.map(str::to_owned)));
         let context = &context;
         let members = format!("{}={}", names::NAME_LABEL, names::APP);
         changes.extend([

@@ -118,12 +118,18 @@ pub struct PodOptions {
     pub se_linux_options: Option<SELinuxOptions>,
 }
 
-/// Objects for the Prometheus operator.
+/// Objects for the Prometheus operator and for Grafana.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Monitoring {
     pub pod_monitor: bool,
     pub alerts: bool,
+    /// A ConfigMap with the label grafana_dashboard, for Grafana's sidecar.
+    pub dashboard: bool,
+    /// Where you publish docs/runbook.md. Each alert links to its entry there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1000), regex(pattern = r#"^[^\s"\\#]+$"#))]
+    pub runbook_url: Option<String>,
     /// Many installations select monitors and rules by a label.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,

@@ -1,5 +1,6 @@
 //! Creates and deletes the Job, CronJob or Deployment of a backup or restore.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -11,7 +12,7 @@ use crate::kubernetes::{Error, ErrorKind, Namespace, Object, or_default};
 use crate::objects::jobs::JobPod;
 use crate::objects::names;
 use crate::observe::jobs;
-use crate::ownership::NameConflict;
+use crate::ownership::{self, NameConflict};
 use crate::progress::Progress;
 
 const HASH: &str = "quorate.io/hash";
@@ -58,6 +59,12 @@ impl<'a> Workload<'a> {
                     format!("waits until {} is deleted", self.name),
                 )));
             }
+            // Its pods have the uid of the earlier owner, and a Job can't change.
+            Some(found) if is_orphan(&found, cluster) && K::kind(&()) == "Job" => {
+                let uid = found.uid().unwrap_or_default();
+                self.namespace.delete::<K>(&self.name, &uid, None).await?;
+            }
+            Some(found) if is_orphan(&found, cluster) => {}
             Some(found) if !self.owns(&found) => {
                 return Ok(Err(Progress::stalled(
                     "NameTaken",
@@ -69,8 +76,7 @@ impl<'a> Workload<'a> {
             }
             _ => {}
         }
-        let mut labels = names::labels(cluster);
-        labels.insert(names::NAME_LABEL.to_owned(), names::JOB_APP.to_owned());
+        let labels = labels(cluster);
         let metadata = json!({
             "name": self.name, "labels": labels, "annotations": { HASH: hash }, "ownerReferences": [self.owner],
         });
@@ -98,6 +104,17 @@ impl<'a> Workload<'a> {
             None => Ok(()),
         }
     }
+}
+
+fn labels(cluster: &str) -> BTreeMap<String, String> {
+    let mut labels = names::labels(cluster);
+    labels.insert(names::NAME_LABEL.to_owned(), names::JOB_APP.to_owned());
+    labels
+}
+
+/// The restore of a namespace leaves the controller's objects without their owners.
+fn is_orphan(object: &impl Object, cluster: &str) -> bool {
+    object.owner_references().is_empty() && ownership::has_labels(object, &labels(cluster))
 }
 
 fn hash(spec: &Value) -> String {

@@ -1,10 +1,11 @@
 //! The users that `QuorateUser` objects declare. Each has one role of its own, which also marks it as declared.
+//! Another one pins the key of its certificate.
 
 use quorate_client::{Client, Status, StatusExt as _};
-use quorate_types::Error;
 use quorate_types::key_range::prefix_end;
 use quorate_types::proto::authpb::{Permission, permission};
 use quorate_types::proto::etcdserverpb as pb;
+use quorate_types::{Error, key_pin};
 
 use super::limits;
 use crate::crd::user::{self, Access};
@@ -13,6 +14,10 @@ use crate::crd::user::{self, Access};
 pub struct Account {
     pub name: String,
     pub password: String,
+    /// Of the key in its certificate, if the controller issues that. No other certificate is then accepted.
+    pub key_digest: Option<String>,
+    /// Its earlier credentials may have leaked, so whoever uses them must lose its open watches too.
+    pub has_new_credentials: bool,
     pub permissions: Vec<user::Permission>,
     pub limits: user::Limits,
 }
@@ -49,7 +54,7 @@ pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<
     if !client.send(pb::AuthStatusRequest {}).await?.enabled {
         return Ok(Some(Obstacle::AuthDisabled));
     }
-    let user = unless(
+    let mut user = unless(
         Error::UserNotFound,
         client.send(pb::AuthUserGetRequest { name: name() }).await,
     )?;
@@ -67,6 +72,9 @@ pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<
             .map(|_| Vec::new())?,
     };
     set_permissions(client, account, granted).await?;
+    if user.take_if(|_| account.has_new_credentials).is_some() {
+        client.send(pb::AuthUserDeleteRequest { name: name() }).await?;
+    }
     let set_limits = || limits::ensure(client, &account.name, &account.limits);
     let has_role = user.as_ref().is_some_and(|user| user.roles.contains(&role()));
     // A new user must never act without its limits. It has no Secret yet, so each attempt brings another password. If the
@@ -93,6 +101,10 @@ pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<
         };
         client.send(change).await?;
     }
+    if let Some(digest) = &account.key_digest {
+        let roles = user.map(|user| user.roles).unwrap_or_default();
+        pin_key(client, &account.name, digest, &roles).await?;
+    }
     if has_role {
         // Last, so that a refusal holds back no new password and no revocation.
         let refusal = set_limits().await.err();
@@ -104,6 +116,37 @@ pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<
     };
     client.send(grant).await?;
     Ok(None)
+}
+
+/// Makes `digest` the only pin of a user that has `roles`.
+async fn pin_key(client: &Client, user: &str, digest: &str, roles: &[String]) -> Result<(), Status> {
+    let role = key_pin::role(user, digest);
+    if Vec::from_iter(pins(user, roles)) == [&role] {
+        return Ok(());
+    }
+    // Before the old one is deleted, because a user without a pin accepts every key.
+    let add = pb::AuthRoleAddRequest { name: role.clone() };
+    unless(Error::RoleExists, client.send(add).await)?;
+    let grant = pb::AuthUserGrantRoleRequest {
+        user: user.to_owned(),
+        role: role.clone(),
+    };
+    client.send(grant).await?;
+    delete_pins(client, user, Some(&role)).await
+}
+
+async fn delete_pins(client: &Client, user: &str, kept: Option<&String>) -> Result<(), Status> {
+    let roles = client.send(pb::AuthRoleListRequest {}).await?.roles;
+    let stale = Vec::from_iter(pins(user, &roles).filter(|role| Some(*role) != kept));
+    for role in stale {
+        client.send(pb::AuthRoleDeleteRequest { role: role.clone() }).await?;
+    }
+    Ok(())
+}
+
+fn pins<'a>(user: &'a str, roles: &'a [String]) -> impl Iterator<Item = &'a String> + Send {
+    let is_own = move |role: &&String| key_pin::parse(role).is_some_and(|(owner, _)| owner == user);
+    roles.iter().filter(is_own)
 }
 
 async fn set_permissions(client: &Client, account: &Account, granted: Vec<Permission>) -> Result<(), Status> {
@@ -152,6 +195,7 @@ pub(super) async fn list(client: &Client) -> Result<Vec<String>, Status> {
     users.extend(
         roles
             .iter()
+            .filter(|role| key_pin::parse(role).is_none())
             .filter_map(|role| role.strip_prefix(ROLE_PREFIX))
             .map(str::to_owned),
     );
@@ -164,6 +208,7 @@ pub(super) async fn delete(client: &Client, name: &str) -> Result<(), Status> {
     if unless(Error::RoleNotFound, found)?.is_some() {
         let delete = pb::AuthUserDeleteRequest { name: name.to_owned() };
         unless(Error::UserNotFound, client.send(delete).await)?;
+        delete_pins(client, name, None).await?;
         client.send(pb::AuthRoleDeleteRequest { role }).await?;
     }
     // Also without the role, which an administrator may have deleted.

@@ -81,6 +81,10 @@ fn settings() -> Vec<(Value, Value)> {
             }),
         ),
         (
+            json!({ "dashboard": { "enabled": true }, "alerts": { "enabled": true, "runbookUrl": "https://a/b?c" } }),
+            json!({ "monitoring": { "dashboard": true, "alerts": true, "runbookUrl": "https://a/b?c" } }),
+        ),
+        (
             json!({ "tls": { "source": "secrets", "secrets": secrets } }),
             json!({ "tls": { "mode": "Secrets", "secrets": secrets } }),
         ),
@@ -134,6 +138,11 @@ fn of_controller(spec: Value) -> Vec<Value> {
             .then(|| json!(monitoring::pod_monitor(&cluster))),
     );
     objects.extend(spec.monitoring.alerts.then(|| json!(monitoring::alerts(&cluster))));
+    objects.extend(
+        spec.monitoring
+            .dashboard
+            .then(|| json!(monitoring::dashboard(&cluster))),
+    );
     if spec.tls.mode == crate::crd::TlsMode::CertManager {
         // The chart has one CA for clients and peers.
         let text = json!(cert_manager::issuers(&cluster))
@@ -156,6 +165,10 @@ fn comparable(mut object: Value) -> Value {
             .unwrap()
             .retain(|key, _| shared.contains(&key.as_str()));
         object["spec"].as_object_mut().unwrap().remove("updateStrategy");
+    }
+    if let Some(text) = object.pointer_mut("/data/quorate-prod.kv.json") {
+        // Helm writes the number 1.0 as 1.
+        *text = serde_json::from_str(&text.as_str().unwrap().replace(".0,", ",").replace(".0}", "}")).unwrap();
     }
     if let Some(names) = object.pointer_mut("/spec/dnsNames").and_then(Value::as_array_mut) {
         names.sort_by_key(Value::to_string);

@@ -25,6 +25,8 @@ pub struct JobPod {
     /// Of `quoratectl job` itself.
     pub job_flags: Vec<String>,
     pub command: Vec<String>,
+    /// `kubectl drain` and the cluster autoscaler refuse to evict a pod that has one.
+    pub has_temporary_directory: bool,
 }
 
 impl JobPod {
@@ -66,14 +68,13 @@ impl JobPod {
         labels[names::NAME_LABEL] = names::JOB_APP.into();
         labels[WORKLOAD_LABEL] = workload.into();
         labels[OWNER_LABEL] = owner_uid.into();
-        let mut pod = Self {
+        Self {
             layout,
             template,
             job_flags: vec!["--result=/dev/termination-log".to_owned()],
             command: Vec::new(),
-        };
-        pod.mount("tmp", "/tmp", json!({ "emptyDir": {} }));
-        pod
+            has_temporary_directory: true,
+        }
     }
 
     fn add(&mut self, field: &str, item: Value) {
@@ -179,6 +180,9 @@ impl JobPod {
     }
 
     pub fn template(mut self) -> Value {
+        if self.has_temporary_directory {
+            self.mount("tmp", "/tmp", json!({ "emptyDir": {} }));
+        }
         let words = [
             &["job".to_owned()],
             &self.job_flags[..],
@@ -206,7 +210,9 @@ impl JobPod {
         })
     }
 
-    pub fn deployment(self) -> Value {
+    pub fn deployment(mut self) -> Value {
+        // The members' annotations may say otherwise.
+        self.annotate("cluster-autoscaler.kubernetes.io/safe-to-evict", "true");
         let mut template = self.template();
         template["spec"]["restartPolicy"] = "Always".into();
         for key in ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"] {

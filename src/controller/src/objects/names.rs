@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::ResourceExt as _;
 
 /// The manager of the fields that the controller writes.
 pub const MANAGER: &str = "quorate-controller";
@@ -79,11 +80,18 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     labels
 }
 
-/// For generated Secrets.
+/// For generated Secrets, and for claims.
 pub fn keep_annotations() -> BTreeMap<String, String> {
     crate::certificates::KEEP_ANNOTATIONS
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into()
+}
+
+/// The patch that adds those of [`keep_annotations`] that the object lacks. A user's own value stays.
+pub fn keep_patch(object: &impl kube::Resource) -> Option<serde_json::Value> {
+    let mut missing = keep_annotations();
+    missing.retain(|key, _| !object.annotations().contains_key(key));
+    (!missing.is_empty()).then(|| serde_json::json!({ "metadata": { "annotations": missing } }))
 }
 
 pub fn label_selector(cluster: &str) -> LabelSelector {

@@ -110,7 +110,7 @@ impl Certificates {
     ) -> Result<SecretStatus, RoundError> {
         let mut status = secrets::check(namespace, &SecretNames::of(layout)).await?;
         self.fault = self.fault.take().or(status.fault.take());
-        self.expires = status.expires;
+        self.expires = status.expiry.map(|expiry| expiry.not_after);
         self.checked_at = Some(Instant::now());
         self.generation = generation;
         Ok(status)

@@ -15,7 +15,7 @@ use crate::objects::names;
 use crate::observe::resources::{self, Resources};
 use crate::observe::tasks::TaskObjects;
 use crate::progress::Progress;
-use crate::{apply, bootstrap_guard, ownership, pvc_cleanup, release, volumes};
+use crate::{apply, bootstrap_guard, claim_protection, ownership, pvc_cleanup, release, volumes};
 
 /// The result of loading the objects with the cluster's name.
 pub(super) enum Loaded {
@@ -59,6 +59,7 @@ impl Reconciler {
             .map_or(is_on(&set, names::PAUSED), |owner| owner.spec.paused);
         let mut resources = Resources::read(&self.namespace, set).await?;
         if !is_paused {
+            claim_protection::protect(&self.namespace, &mut resources.claims).await?;
             bootstrap_guard::extend(&self.namespace, &mut resources).await?;
             if let Some(owner) = &owner {
                 if volumes::start_over(&self.namespace, owner, &resources).await? {
@@ -182,11 +183,9 @@ impl Reconciler {
         if let Some(credentials) = certified.credentials {
             self.clients.set_credentials(credentials);
         }
-        if let Some(end) = certified.expires {
+        if let Some(expiry) = certified.expiry {
             let cluster = [self.namespace.name.as_str(), &self.name];
-            self.context
-                .metrics
-                .set_certificate_expiry(cluster, quorate_pki::utc::unix_secs(end));
+            self.context.metrics.set_certificate_expiry(cluster, expiry);
         }
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! One round: read, decide, do at most one thing, report.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::jiff::Timestamp;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::load::Loaded;
 use super::{Objects, REQUEUE_BUSY, REQUEUE_IDLE, REQUEUE_STALLED, Reconciler, Requeue, RoundError};
-use crate::conditions::{self, AVAILABLE, ClusterCondition, PROGRESSING, STALLED};
+use crate::conditions::{self, AVAILABLE, ClusterCondition, OUTAGE_AHEAD, PROGRESSING, STALLED};
 use crate::crd::{OnScaleDown, QuorateCluster};
 use crate::execute::{self, Executor};
 use crate::facts::World;
@@ -147,6 +149,7 @@ impl Reconciler {
             }
         }
         all.push(self.certificates.condition());
+        all.extend(outage_ahead(statuses));
         all.extend(self.rotation.condition.clone());
         all.push(match &self.obstacle {
             Some((reason, message)) => ClusterCondition::new(STALLED, true, reason, message),
@@ -196,6 +199,18 @@ impl Reconciler {
             REQUEUE_BUSY
         }
     }
+}
+
+fn outage_ahead(statuses: &MemberStatuses) -> Option<ClusterCondition> {
+    let mut warned: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for report in statuses.reports.values() {
+        for warning in &report.warnings {
+            warned.entry(warning).or_default().push(&report.name);
+        }
+    }
+    let texts = warned.iter().map(|(text, pods)| format!("{}: {text}", pods.join(", ")));
+    let text = Vec::from_iter(texts).join("; ");
+    (!warned.is_empty()).then(|| ClusterCondition::new(OUTAGE_AHEAD, true, "MembersWarn", text))
 }
 
 fn desired_state(owner: &QuorateCluster, resources: &Resources) -> DesiredState {

@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use crate::certificates::CERTIFICATE;
 use crate::crd::QuorateUser;
 use crate::facts::{History, World};
 use crate::kubernetes::Namespace;
@@ -61,17 +63,22 @@ async fn sweep(namespace: &Namespace, cluster: &str, member: &dyn Member, correc
     Ok(())
 }
 
-/// Restored data may have a password or permissions that were revoked since.
+/// Restored data may have a password, a key or permissions that were revoked since.
 async fn correct(namespace: &Namespace, user: &QuorateUser, member: &dyn Member) -> anyhow::Result<()> {
     let name = user.status.as_ref().and_then(|status| status.secret.clone());
-    let found = secrets::found(&secrets::read(namespace, name.as_slice()).await?, |_| true);
-    if let Some(password) = found
-        .into_values()
-        .find_map(|mut secret| secret.entries.remove(secrets::PASSWORD))
+    let read = secrets::read(namespace, name.as_slice()).await?;
+    // Only a Secret for which the controller has issued a certificate has this type.
+    let is_issued = |secret: &Secret| secret.type_.as_deref() == Some("kubernetes.io/tls");
+    let found = secrets::found(&read, is_issued).into_values().next();
+    if let Some(secret) = found
+        && let Some(password) = secret.entries.get(secrets::PASSWORD)
     {
+        let certificate = secret.entries.get(CERTIFICATE).filter(|_| secret.is_own);
         let account = Account {
             name: user.name_any(),
-            password,
+            password: password.clone(),
+            key_digest: certificate.and_then(|text| secrets::key_digest(text)),
+            has_new_credentials: false,
             permissions: user.spec.permissions.clone(),
             limits: user.spec.limits.clone().unwrap_or_default(),
         };

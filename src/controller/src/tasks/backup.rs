@@ -1,9 +1,10 @@
 //! `QuorateBackup`: runs `quoratectl backup run`, and reports it as ready only while it is recent and restorable.
 //!
 //! * [`continuous`] — in a Deployment; [`jobs`] — in a Job or CronJob, as trial restores are;
-//! * [`schedule`] — when the result of a CronJob is overdue.
+//! * [`schedule`] — when the result of a CronJob is overdue; [`hibernation`] — while the cluster has no pods.
 
 mod continuous;
+mod hibernation;
 mod jobs;
 mod schedule;
 
@@ -97,7 +98,11 @@ impl Rounds for Backup {
         // A single backup that has ended needs no alert for ever.
         let is_failing =
             (progress.is_stalled() || is_false(&round.sidecar)) && !round.has_ended() || is_false(&round.trial);
-        let time = (mode == BackupMode::Continuous).then(|| last_time(&round.status).unwrap_or_default());
+        let must_be_recent = mode == BackupMode::Continuous && !round.has_just_hibernated();
+        let time = must_be_recent.then(|| last_time(&round.status).unwrap_or_default());
+        if let Some([errors, gaps]) = round.memory.new_faults.take() {
+            self.context.metrics.add_backup_faults(key, errors, gaps);
+        }
         self.context.metrics.set_backup(key, is_failing, time);
         let mut conditions = status::conditions(&progress);
         conditions.extend(round.trial.into_iter().chain(round.sidecar));
@@ -132,6 +137,10 @@ impl Round<'_> {
             ));
         };
         let pod = backup_pod(self.backup, workload.pod(&set).await?);
+        let has_pods = set.spec.as_ref().and_then(|spec| spec.replicas) != Some(0);
+        if !has_pods && spec.mode != BackupMode::Once {
+            return self.hibernate(&workload, pod).await;
+        }
         let progress = match (spec.mode, &spec.schedule) {
             (BackupMode::Continuous, _) => self.continuous(&workload, &set, &binding, pod).await?,
             (BackupMode::Scheduled, Some(schedule)) => self.scheduled(&workload, pod.cron_job(schedule)).await?,
@@ -157,7 +166,7 @@ impl Round<'_> {
             ),
             (_, None) => false,
         };
-        if !is_overdue || progress.is_stalled() {
+        if !is_overdue || progress.is_stalled() || self.has_just_hibernated() {
             return progress;
         }
         let last = self.status.last_restorable_time.as_deref().unwrap_or("it was declared");
@@ -222,6 +231,7 @@ fn location(BackupSpec { store, cluster, .. }: &BackupSpec) -> String {
 fn backup_pod(backup: &QuorateBackup, mut pod: JobPod) -> JobPod {
     let spec = &backup.spec;
     pod.annotate(LOCATION, &location(spec));
+    pod.has_temporary_directory = false;
     pod.connect();
     let location = pod.open_store(&spec.store);
     pod.command = ["backup", "run", "--per-lineage", &location].map(str::to_owned).into();

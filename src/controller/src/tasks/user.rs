@@ -1,5 +1,7 @@
 //! `QuorateUser`: keeps a user of the cluster, and the Secret `NAME-quorate` with which its application connects.
 
+mod secret_metadata;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +40,13 @@ pub struct User {
     uses_finalizer: bool,
     /// With a quorum, as of the last round.
     member: Option<Arc<dyn Member>>,
+}
+
+/// What the Secret must be like.
+struct Desired {
+    changes: Entries,
+    password: String,
+    key_digest: Option<String>,
 }
 
 impl Rounds for User {
@@ -116,30 +125,28 @@ impl User {
         }
         let name = format!("{}-quorate", self.name);
         let read = secrets::read(&self.namespace, &[name.clone(), format!("{cluster}-ca")]).await?;
-        let is_own = |secret: &Secret| {
-            secret
-                .owner_references()
-                .iter()
-                .any(|owner| Some(&owner.uid) == user.uid().as_ref())
-        };
+        let is_own = |secret: &Secret| secret_metadata::is_own(secret, user);
         if let Some(foreign) = read.get(&name).filter(|secret| !is_own(secret)) {
             return Ok(Some(Progress::stalled(
                 "NameTaken",
                 NameConflict::by(foreign).to_string(),
             )));
         }
-        let (entries, password) = match self.entries(&name, layout, &root, &secrets::found(&read, is_own)) {
-            Ok(found) => found,
+        let desired = match self.entries(&name, layout, &root, &secrets::found(&read, is_own)) {
+            Ok(desired) => desired,
             Err(fault) => return Ok(Some(Progress::stalled("CertificateFault", fault.to_string()))),
         };
+        let entries = desired.changes;
+        // A new Secret comes last, because its certificate would have all rights in a cluster without authentication.
+        let is_new = !read.contains_key(&name);
         let account = Account {
             name: self.name.clone(),
-            password,
+            password: desired.password,
+            key_digest: desired.key_digest,
+            has_new_credentials: is_new,
             permissions: user.spec.permissions.clone(),
             limits: user.spec.limits.clone().unwrap_or_default(),
         };
-        // A new Secret comes last, because its certificate would have all rights in a cluster without authentication.
-        let is_new = !read.contains_key(&name);
         if !is_new {
             self.write(user, &name, entries.clone(), &read).await?;
         }
@@ -155,6 +162,12 @@ impl User {
                 self.write(user, &name, entries, &read).await?;
             }
             status.secret = Some(name.clone());
+        }
+        // After the cluster has the credentials, so that a mistake in the template holds back no revocation.
+        if let Some(secret) = self.namespace.get::<Secret>(&name).await?
+            && secret_metadata::is_own(&secret, user)
+        {
+            secret_metadata::maintain(&self.namespace, &secret, user).await?;
         }
         Ok(Some(match ensured {
             Ok(None) => Progress::ready(
@@ -192,14 +205,13 @@ impl User {
         member.ok_or_else(|| statuses.denial.unwrap_or_else(|| "no quorum serves".to_owned()))
     }
 
-    /// The entries that must change, and the password.
     fn entries(
         &self,
         secret: &str,
         layout: &Layout,
         root: &Credentials,
         found: &certificates::Secrets,
-    ) -> Result<(Entries, String), CertificateError> {
+    ) -> Result<Desired, CertificateError> {
         let old = found.get(secret);
         let has = |entry: &str| {
             old.and_then(|old| old.entries.get(entry))
@@ -236,8 +248,14 @@ impl User {
             (PASSWORD, password.clone()),
         ];
         entries.extend(more.map(|(entry, text)| (entry.to_owned(), text)));
+        let issued = ca.and(entries.get(CERTIFICATE).or_else(|| has(CERTIFICATE)));
+        let key_digest = issued.and_then(|text| secrets::key_digest(text));
         entries.retain(|entry, text| has(entry) != Some(text));
-        Ok((entries, password))
+        Ok(Desired {
+            changes: entries,
+            password,
+            key_digest,
+        })
     }
 
     async fn write(

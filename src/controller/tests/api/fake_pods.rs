@@ -41,6 +41,8 @@ struct Cluster {
     separate: BTreeSet<String>,
     /// The lineages that pods report.
     lineages: BTreeMap<String, String>,
+    /// What all members warn of.
+    warnings: Vec<String>,
 }
 
 /// The members of the cluster `kv`.
@@ -86,6 +88,10 @@ impl FakePods {
 
     pub fn separate(&self, pod: &str) {
         self.cluster.lock().unwrap().separate.insert(pod.to_owned());
+    }
+
+    pub fn warn_of(&self, warnings: &[&str]) {
+        self.cluster.lock().unwrap().warnings = warnings.iter().map(|text| (*text).to_owned()).collect();
     }
 
     pub fn set_lineage(&self, pod: &str, lineage: &str) {
@@ -335,6 +341,7 @@ impl Member for FakeMember {
             last_index: serving.map(|_| 100),
             lineage: cluster.lineages.get(&self.pod).cloned(),
             version: Some("0.1.0".to_owned()),
+            warnings: cluster.warnings.clone(),
             ..Report::default()
         };
         Box::pin(std::future::ready(Ok(report)))

@@ -8,6 +8,7 @@ mod fake_api;
 mod fake_pods;
 mod isolation;
 mod monitoring;
+mod other_tools;
 mod tasks;
 mod volumes;
 

@@ -284,7 +284,7 @@ async fn deleted_objects_return_and_an_orphan_is_adopted() {
 
 pub async fn use_all_permissions() -> BTreeSet<(String, String, &'static str)> {
     let (fixture, _controller) = Fixture::serving(1).await;
-    let monitoring = json!({ "podMonitor": true, "alerts": true });
+    let monitoring = json!({ "podMonitor": true, "alerts": true, "dashboard": true });
     fixture.create_cluster(json!({ "replicas": 1, "monitoring": monitoring, "networkPolicy": { "enabled": true } }));
     let store = json!({ "claim": "backups" });
     fixture.create("QuorateBackup", "quoratebackups", "always", json!({ "store": store }));

@@ -1,4 +1,4 @@
-//! Declares users to a fake member that has at most one user and one role.
+//! Declares users to a fake member that has at most one user, its role and its pins.
 
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ struct Cluster {
     role: Option<Vec<Permission>>,
     password: Option<String>,
     granted: Vec<String>,
+    pins: Vec<String>,
+    deletions: usize,
     limits: Vec<Limit>,
     writes: usize,
 }
@@ -42,7 +44,12 @@ impl Cluster {
             .encode_to_vec(),
             "RoleList" => pb::AuthRoleListResponse {
                 header: None,
-                roles: self.role.iter().map(|_| role_of("shop")).collect(),
+                roles: self
+                    .role
+                    .iter()
+                    .map(|_| role_of("shop"))
+                    .chain(self.pins.clone())
+                    .collect(),
             }
             .encode_to_vec(),
             "Authenticate" => {
@@ -71,15 +78,28 @@ impl Cluster {
 
     fn write(&mut self, method: &str, request: &[u8]) {
         self.writes += 1;
+        // Both requests have only this field.
+        let role = || pb::AuthRoleAddRequest::decode(request).unwrap().name;
         match method {
+            "RoleAdd" if role() != role_of("shop") => self.pins.push(role()),
+            "RoleDelete" if role() != role_of("shop") => {
+                self.pins.retain(|pin| *pin != role());
+                self.granted.retain(|granted| *granted != role());
+            }
             "RoleAdd" => self.role = Some(Vec::new()),
             "RoleDelete" => self.role = None,
             "UserAdd" => self.password = Some(pb::AuthUserAddRequest::decode(request).unwrap().password),
             "UserChangePassword" => {
                 self.password = Some(pb::AuthUserChangePasswordRequest::decode(request).unwrap().password);
             }
-            "UserGrantRole" => self.granted.push(role_of("shop")),
-            "UserDelete" => self.password = None,
+            "UserGrantRole" => self
+                .granted
+                .push(pb::AuthUserGrantRoleRequest::decode(request).unwrap().role),
+            "UserDelete" => {
+                self.password = None;
+                self.granted.clear();
+                self.deletions += 1;
+            }
             "SetLimits" => {
                 let request = SetLimitsRequest::decode(request).unwrap();
                 self.limits.retain(|limit| limit.owner != request.owner);
@@ -137,6 +157,8 @@ fn account(password: &str, leases: Option<u32>) -> Account {
     Account {
         name: "shop".to_owned(),
         password: password.to_owned(),
+        key_digest: None,
+        has_new_credentials: false,
         permissions: Vec::new(),
         limits: user::Limits {
             leases,
@@ -191,4 +213,28 @@ async fn limits_end_with_their_object_also_if_its_role_is_gone() {
     assert!(list(&client).await.unwrap().is_empty());
     // Without the role, it is an administrator's user.
     assert!(cluster.lock().password.is_some());
+}
+
+#[tokio::test]
+async fn a_new_secret_replaces_the_pin_and_ends_open_calls() {
+    let (client, cluster) = start().await;
+    let with_key = |digit: &str, has_new_credentials| Account {
+        key_digest: Some(digit.repeat(64)),
+        has_new_credentials,
+        ..account("first", None)
+    };
+    let pin = |digit: &str| key_pin::role("shop", &digit.repeat(64));
+    ensure(&client, &with_key("a", true)).await.unwrap();
+    let writes = cluster.lock().writes;
+    ensure(&client, &with_key("a", false)).await.unwrap();
+    assert_eq!(cluster.lock().writes, writes);
+    assert_eq!(list(&client).await.unwrap(), ["shop"]);
+
+    ensure(&client, &with_key("b", true)).await.unwrap();
+    assert_eq!(cluster.lock().deletions, 1);
+    // The pin comes first, because the role gives the permissions.
+    assert_eq!(cluster.lock().granted, [pin("b"), role_of("shop")]);
+    assert_eq!(cluster.lock().pins, [pin("b")]);
+    delete(&client, "shop").await.unwrap();
+    assert!(cluster.lock().pins.is_empty());
 }

@@ -39,6 +39,20 @@ pub(super) struct Memory {
     silent_since: Option<Instant>,
     /// The first moments that the continuous backup has reported after the creation of this single one.
     moments: Vec<Timestamp>,
+    pub hibernated_at: Option<Instant>,
+    /// The errors and the gaps that a pod has reported last, with its uid.
+    faults: (Option<String>, [u64; 2]),
+    /// Those that the metrics lack.
+    pub new_faults: Option<[u64; 2]>,
+}
+
+impl Memory {
+    fn count_faults(&mut self, pod: &Pod, reported: [u64; 2]) {
+        let (last_pod, before) = std::mem::replace(&mut self.faults, (pod.uid(), reported));
+        // The counters begin again with each start of the container.
+        let added = |at: usize| reported[at].checked_sub(before[at]).filter(|_| last_pod == pod.uid());
+        self.new_faults = Some([0, 1].map(|at| added(at).unwrap_or(reported[at])));
+    }
 }
 
 impl Round<'_> {
@@ -85,7 +99,7 @@ impl Round<'_> {
         let is_recent = last_time(&self.status).is_some_and(|time| secs_since(time) <= LAG_MAX_SECS);
         let refusal = pod_refusal(deployment).filter(|_| pod.is_none());
         Ok(match refusal.map_or(health, Health::Failing) {
-            Health::Failing(error) if is_recent => Progress::working("Retrying", error),
+            Health::Failing(error) if is_recent || self.has_just_hibernated() => Progress::working("Retrying", error),
             Health::Failing(error) => Progress::stalled("BackupFailed", error),
             Health::Writing if is_recent => self.restorable("Running"),
             _ => Progress::working("Starting", "the backup is starting, catching up or storing a base"),
@@ -104,6 +118,7 @@ impl Round<'_> {
         };
         let error = match self.network.backup(address).await {
             Ok(result) if result.time.is_some() || result.error.is_some() => {
+                self.memory.count_faults(pod, [result.errors, result.gaps]);
                 return self.record(result).map_or(Health::Writing, Health::Failing);
             }
             Ok(_) => last_error,

@@ -1,0 +1,130 @@
+//! What pruning, the restore of a namespace, a replicator and an uninstallation do to the controller's objects.
+
+use serde_json::{Value, json};
+
+use crate::{Fixture, controller, pass};
+
+const NO_PRUNING: &str = "Prune=false,Delete=false";
+
+fn sync_options(object: &Value) -> &Value {
+    &object["metadata"]["annotations"]["argocd.argoproj.io/sync-options"]
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_are_protected_also_if_their_cluster_is_gone() {
+    let fixture = Fixture::new();
+    for (name, app) in [("data-old-0", "quorate"), ("data-shop-0", "shop")] {
+        let meta = json!({ "name": name, "namespace": "prod", "labels": { "app.kubernetes.io/name": app } });
+        let claim = json!({ "metadata": meta });
+        fixture.api.put("", "persistentvolumeclaims", "kube", claim);
+    }
+    fixture.install(1);
+    let _controller = controller(&fixture.api, &fixture.pods, "a");
+    fixture.settles(1).await;
+    fixture.scale(3);
+    fixture.settles(3).await;
+    pass(60).await;
+    for claim in fixture.api.all("persistentvolumeclaims") {
+        let is_foreign = claim["metadata"]["name"] == "data-shop-0";
+        assert_eq!(sync_options(&claim) == NO_PRUNING, !is_foreign, "{claim}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_takes_over_the_ca_of_an_uninstalled_release() {
+    let fixture = Fixture::new();
+    fixture.install(3);
+    fixture.api.remove("statefulsets", "kv");
+    fixture.api.remove("poddisruptionbudgets", "kv");
+    for secret in ["kv-peer-ca", "kv-peer"] {
+        fixture.api.remove("secrets", secret);
+    }
+    for secret in ["kv-ca", "kv-server", "kv-client"] {
+        fixture.api.edit("secrets", secret, "helm", |secret| {
+            let labels = json!({ "app.kubernetes.io/name": "quorate", "app.kubernetes.io/instance": "kv" });
+            secret["metadata"]["labels"] = labels;
+        });
+    }
+    let entry = |secret: &str, key: &str| fixture.api.get("secrets", secret).unwrap()["data"][key].take();
+    let before = [entry("kv-ca", "tls.crt"), entry("kv-client", "tls.crt")];
+    fixture.create_cluster(json!({ "replicas": 3 }));
+    let _controller = controller(&fixture.api, &fixture.pods, "a");
+    fixture.settles(3).await;
+    assert_eq!([entry("kv-peer", "ca.crt"), entry("kv-client", "tls.crt")], before);
+    assert!(fixture.api.get("secrets", "kv-peer-ca").is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_that_were_restored_without_owners_are_adopted() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    let user = json!({ "permissions": [{ "prefix": "/shop/" }] });
+    fixture.create("QuorateUser", "quorateusers", "shop", user);
+    let backup = json!({ "store": { "claim": "b" } });
+    fixture.create("QuorateBackup", "quoratebackups", "b", backup);
+    pass(60).await;
+    for (resource, name) in [("secrets", "shop-quorate"), ("deployments", "b-backup")] {
+        let before = fixture.api.get(resource, name).unwrap();
+        fixture.api.edit(resource, name, "velero", |object| {
+            object["metadata"]["ownerReferences"] = Value::Null;
+        });
+        pass(60).await;
+        let after = fixture.api.get(resource, name).unwrap();
+        let owners = |object: &Value| object["metadata"]["ownerReferences"].clone();
+        assert_eq!((owners(&after), &after["data"]), (owners(&before), &before["data"]));
+    }
+
+    fixture.api.edit("secrets", "shop-quorate", "other", |secret| {
+        secret["metadata"]["ownerReferences"] = Value::Null;
+        secret["data"] = json!({});
+    });
+    pass(60).await;
+    assert!(fixture.progress("quorateusers", "shop").starts_with("NameTaken"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secret_has_the_metadata_of_its_template_also_after_a_revocation() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    let template = json!({ "labels": { "a": "b" }, "annotations": { "replicate-to": "shop" } });
+    let user = json!({ "permissions": [{ "prefix": "/shop/" }], "secretTemplate": template });
+    fixture.create("QuorateUser", "quorateusers", "shop", user);
+    let mut keys = Vec::new();
+    for _ in 0..2 {
+        pass(60).await;
+        let secret = fixture.api.get("secrets", "shop-quorate").unwrap();
+        assert_eq!(secret["metadata"]["labels"]["a"], "b");
+        assert_eq!(secret["metadata"]["annotations"]["replicate-to"], "shop");
+        keys.push(secret["data"]["tls.key"].clone());
+        fixture.api.remove("secrets", "shop-quorate");
+    }
+    assert_ne!(keys[0], keys[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_blocks_no_drain_and_rests_with_its_cluster() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    let backup = json!({ "store": { "claim": "b" } });
+    fixture.create("QuorateBackup", "quoratebackups", "b", backup);
+    for replicas in [0, 1] {
+        pass(60).await;
+        fixture.create_cluster(json!({ "replicas": replicas }));
+        pass(60).await;
+        let deployment = fixture.api.get("deployments", "b-backup").unwrap();
+        assert_eq!(deployment["spec"]["replicas"], replicas);
+        assert!(!deployment.to_string().contains("emptyDir"));
+        let progress = fixture.progress("quoratebackups", "b");
+        assert_eq!(progress.starts_with("Hibernates"), replicas == 0, "{progress}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_warning_of_the_members_is_a_condition_of_a_ready_cluster() {
+    let (fixture, _controller) = Fixture::serving(3).await;
+    fixture.pods.warn_of(&["nothing compacts"]);
+    pass(60).await;
+    let message = fixture.condition("OutageAhead")["message"].take();
+    assert_eq!(message, "kv-0, kv-1, kv-2: nothing compacts");
+    assert_eq!(fixture.condition("Ready")["status"], "True");
+    fixture.pods.warn_of(&[]);
+    pass(60).await;
+    assert!(fixture.condition("OutageAhead").is_null());
+}
