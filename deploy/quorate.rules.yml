@@ -66,6 +66,15 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} refuses clients to stay within its memory limit. The cause is {{ $labels.cause }}."
           runbook_url: "docs/runbook.md#quorateoverloaded"
+      - alert: QuorateRefusing
+        # The window is shorter than the wait, so one burst is no alert. A client that retries every few minutes is one.
+        expr: >-
+          sum by (job, namespace, pod, instance, limit) (rate(quorate_refusals_total{job=~"quorate.*",job!~"quorate-(backup|controller).*",limit!="overload"}[6m])) > 0
+        for: 7m
+        labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} keeps refusing clients because of the limit {{ $labels.limit }}. Its log names them."
+          runbook_url: "docs/runbook.md#quoraterefusing"
       - alert: QuorateWatchersSlow
         expr: >-
           etcd_debugging_mvcc_slow_watcher_total{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 0
@@ -99,6 +108,22 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its memory quota ({{ $labels.part }}). At 100 % it refuses writes."
           runbook_url: "docs/runbook.md#quoratememoryquotalow"
+      - alert: QuoratePrefixQuotaLow
+        expr: >-
+          max by (job, namespace, quota, resource) (quorate_prefix_quota_used_ratio{job=~"quorate.*",job!~"quorate-(backup|controller).*"}) > 0.85
+        for: 5m
+        labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
+        annotations:
+          summary: "The prefix with the quota {{ $labels.quota }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}. At 100 % its writes are refused."
+          runbook_url: "docs/runbook.md#quorateprefixquotalow"
+      - alert: QuorateNotCompacted
+        expr: >-
+          max by (job, namespace) (quorate_warning{job=~"quorate.*",job!~"quorate-(backup|controller).*",kind="no_compaction"}) == 1
+        for: 15m
+        labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
+        annotations:
+          summary: "Nothing compacts the history of {{ $labels.job }}. It grows until writes are refused."
+          runbook_url: "docs/runbook.md#quoratenotcompacted"
       - alert: QuorateVolumeFull
         expr: >-
           quorate_volume_available_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"}
@@ -126,12 +151,14 @@ groups:
           summary: "The disk of {{ or $labels.pod $labels.instance }} takes more than half a second to sync. Each write waits for that."
           runbook_url: "docs/runbook.md#quorateslowdisk"
       - alert: QuorateCertificateExpires
+        # The second part is for members of release 0.4.
         expr: >-
-          min by (job, namespace, pod, instance) (quorate_tls_certificate_not_after_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"})
-          - time() < 604800
+          min by (job, namespace, pod, instance) (quorate_tls_certificate_renewal_due_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"}) - time() < 0
+          or min by (job, namespace, pod, instance) (quorate_tls_certificate_not_after_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"}
+          unless quorate_tls_certificate_renewal_due_seconds{job=~"quorate.*",job!~"quorate-(backup|controller).*"}) - time() < 604800
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
-          summary: "A certificate of {{ or $labels.pod $labels.instance }} expires soon, and has not been renewed."
+          summary: "A certificate of {{ or $labels.pod $labels.instance }} or its CA expires soon, and has not been renewed."
           runbook_url: "docs/runbook.md#quoratecertificateexpires"
       - alert: QuorateCertificateRefused
         expr: >-

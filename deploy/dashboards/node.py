@@ -195,14 +195,8 @@ def errors() -> list[list[Panel]]:
             ),
             graph(
                 "Refusals by limit",
-                "Which limit has refused. See docs/operate/tenant-limits.md, "
-                "and Overload in docs/operate/maintenance.md.",
-                {
-                    "overload": total(rate("quorate_admission_refusals_total")),
-                    "memory quota": total(rate("quorate_state_memory_refusals_total")),
-                    "prefix quota": total(rate("quorate_prefix_quota_refusals_total")),
-                    "rate limit": total(rate("quorate_rate_limited_requests_total")),
-                },
+                "Which limit has refused. See QuorateRefusing in docs/runbook.md.",
+                {"{{limit}}": total_by("limit", rate("quorate_refusals_total") + " > 0")},
                 "reqps",
             ),
             graph(
@@ -404,6 +398,10 @@ def memory_and_cpu() -> list[list[Panel]]:
     ]
 
 
+def declared_faults(metric: str) -> str:
+    return f'max by (namespace, name) (increase({metric}{{namespace=~"$namespace"}}[1h]))'
+
+
 def backups_and_standbys() -> list[list[Panel]]:
     # A backup has no label of its cluster.
     own = '{instance=~"$backup"}'
@@ -419,10 +417,12 @@ def backups_and_standbys() -> list[list[Panel]]:
             ),
             graph(
                 "Backup errors and gaps in an hour",
-                "Of `quoratectl backup run`. The moments in a gap can't be restored.",
+                "Of the same backups. The moments in a gap can't be restored.",
                 {
                     "{{instance}} errors": f"increase(quorate_backup_errors_total{own}[1h])",
                     "{{instance}} gaps": f"increase(quorate_backup_gaps_total{own}[1h])",
+                    "{{namespace}}/{{name}} errors": declared_faults("quorate_controller_backup_errors_total"),
+                    "{{namespace}}/{{name}} gaps": declared_faults("quorate_controller_backup_gaps_total"),
                 },
                 empty="no backup",
             ),

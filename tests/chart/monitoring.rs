@@ -242,3 +242,18 @@ fn the_runbook_has_each_alert_and_each_reason() {
     }
     assert_eq!(missing, BTreeSet::new());
 }
+
+#[test]
+fn each_limit_and_each_warning_has_its_entry_and_its_alert() {
+    let Some(rules) = alerts(QUORATE) else { return };
+    let runbook = include_str!("../../docs/runbook.md");
+    for limit in quorate_types::refusal::Limit::ALL {
+        assert!(runbook.contains(&format!("\n| `{}` |", limit.label())), "{limit:?}");
+    }
+    for warning in quorate_types::warning::Warning::ALL {
+        assert!(
+            rules.iter().any(|rule| rule.text("/alert") == warning.alert()),
+            "{warning:?}"
+        );
+    }
+}

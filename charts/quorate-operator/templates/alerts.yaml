@@ -47,10 +47,10 @@ spec:
             summary: '{{ `{{ $labels.namespace }}/{{ $labels.name }}` }} lacks a healthy member. Its condition Degraded says which.'
             runbook_url: "{{ $runbook }}#quorateclusterdegraded"
         - alert: QuorateClusterCertificateExpires
-          expr: min by (namespace, name) (quorate_controller_cluster_certificate_not_after_seconds{ {{- $pods -}} }) - time() < 7 * 86400
+          expr: min by (namespace, name) (quorate_controller_cluster_certificate_renewal_due_seconds{ {{- $pods -}} }) - time() < 0
           labels: { severity: warning }
           annotations:
-            summary: 'A certificate of {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} expires within a week.'
+            summary: 'A certificate of {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} or its CA expires soon, and has not been renewed.'
             runbook_url: "{{ $runbook }}#quorateclustercertificateexpires"
         - alert: QuorateBackupFailing
           expr: max by (namespace, name) (quorate_controller_backup_failing{ {{- $pods -}} }) == 1
@@ -59,6 +59,12 @@ spec:
           annotations:
             summary: 'The QuorateBackup {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} or its trial restore fails or is overdue. Its conditions say why.'
             runbook_url: "{{ $runbook }}#quoratebackupfailing"
+        - alert: QuorateBackupIncomplete
+          expr: max by (namespace, name) (increase(quorate_controller_backup_gaps_total{ {{- $pods -}} }[1h])) > 0
+          labels: { severity: warning }
+          annotations:
+            summary: 'A compaction has overtaken the QuorateBackup {{ `{{ $labels.namespace }}/{{ $labels.name }}` }}, so some moments cannot be restored.'
+            runbook_url: "{{ $runbook }}#quoratebackupincomplete"
         - alert: QuorateBackupBehind
           expr: time() - max by (namespace, name) (quorate_controller_backup_last_restorable_timestamp_seconds{ {{- $pods -}} }) > 300
           for: 5m

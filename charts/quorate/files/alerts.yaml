@@ -1,5 +1,5 @@
 # The alerts of one cluster. The chart, the controller and deploy/render fill in the words between @ signs.
-# deploy/render also leaves out the lines that name the kubelet.
+# deploy/render also leaves out the lines that name the kubelet, and the last alert.
 # A window of three minutes has two samples even at Prometheus's default interval of one minute.
 groups:
   - name: "@NAME@"
@@ -67,6 +67,15 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} refuses clients to stay within its memory limit. The cause is {{ $labels.cause }}."
           runbook_url: "docs/runbook.md#quorateoverloaded"
+      - alert: QuorateRefusing
+        # The window is shorter than the wait, so one burst is no alert. A client that retries every few minutes is one.
+        expr: >-
+          sum by (job, namespace, pod, instance, limit) (rate(quorate_refusals_total{@MEMBERS@,limit!="overload"}[6m])) > 0
+        for: 7m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} keeps refusing clients because of the limit {{ $labels.limit }}. Its log names them."
+          runbook_url: "docs/runbook.md#quoraterefusing"
       - alert: QuorateWatchersSlow
         expr: >-
           etcd_debugging_mvcc_slow_watcher_total{@MEMBERS@} > 0
@@ -100,6 +109,22 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its memory quota ({{ $labels.part }}). At 100 % it refuses writes."
           runbook_url: "docs/runbook.md#quoratememoryquotalow"
+      - alert: QuoratePrefixQuotaLow
+        expr: >-
+          max by (job, namespace, quota, resource) (quorate_prefix_quota_used_ratio{@MEMBERS@}) > 0.85
+        for: 5m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "The prefix with the quota {{ $labels.quota }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}. At 100 % its writes are refused."
+          runbook_url: "docs/runbook.md#quorateprefixquotalow"
+      - alert: QuorateNotCompacted
+        expr: >-
+          max by (job, namespace) (quorate_warning{@MEMBERS@,kind="no_compaction"}) == 1
+        for: 15m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "Nothing compacts the history of @NAME@. It grows until writes are refused."
+          runbook_url: "docs/runbook.md#quoratenotcompacted"
       - alert: QuorateVolumeFull
         # The kubelet also reports the volume of a member that can't start.
         expr: >-
@@ -130,12 +155,14 @@ groups:
           summary: "The disk of {{ or $labels.pod $labels.instance }} takes more than half a second to sync. Each write waits for that."
           runbook_url: "docs/runbook.md#quorateslowdisk"
       - alert: QuorateCertificateExpires
+        # The second part is for members of release 0.4.
         expr: >-
-          min by (job, namespace, pod, instance) (quorate_tls_certificate_not_after_seconds{@MEMBERS@})
-          - time() < @EXPIRY_SECONDS@
+          min by (job, namespace, pod, instance) (quorate_tls_certificate_renewal_due_seconds{@MEMBERS@}) - time() < 0
+          or min by (job, namespace, pod, instance) (quorate_tls_certificate_not_after_seconds{@MEMBERS@}
+          unless quorate_tls_certificate_renewal_due_seconds{@MEMBERS@}) - time() < @EXPIRY_SECONDS@
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
-          summary: "A certificate of {{ or $labels.pod $labels.instance }} expires soon, and has not been renewed."
+          summary: "A certificate of {{ or $labels.pod $labels.instance }} or its CA expires soon, and has not been renewed."
           runbook_url: "docs/runbook.md#quoratecertificateexpires"
       - alert: QuorateCertificateRefused
         expr: >-
@@ -155,3 +182,14 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} has lost lines of its audit log. Its ordinary log says why."
           runbook_url: "docs/runbook.md#quorateauditlineslost"
+      - alert: QuorateMembersAbsent
+        # A pending pod has no address, so it is no target. kube-state-metrics or the controller tell of a scale to zero.
+        expr: >-
+          absent(up{@MEMBERS@})
+          unless on () (kube_statefulset_replicas{namespace="@NAMESPACE@",statefulset="@NAME@"} == 0
+          or quorate_controller_cluster_members_wanted{namespace="@NAMESPACE@",name="@NAME@"} == 0)
+        for: 2m
+        labels: { severity: critical, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "Prometheus finds no pod of @NAME@. They may be pending, or the StatefulSet may be gone."
+          runbook_url: "docs/runbook.md#quoratemembersabsent"

@@ -282,6 +282,7 @@ fn faults_of_a_member_fire_their_alerts() {
     for name in [
         "QuorateAuditLinesLost",
         "QuorateAlarm",
+        "QuorateRefusing",
         "QuorateSpaceLow",
         "QuorateWatchersSlow",
         "QuorateMemoryQuotaLow",
@@ -306,9 +307,9 @@ fn faults_of_a_member_fire_their_alerts() {
             .within(&legends[0], 0.512..=8.192)
             .others(0.0..=8.192),
         Expected::counted("Refusals by limit")
-            .is("memory quota", 1)
-            .within("overload", some.clone())
-            .others(0.0..=0.0),
+            .is("memory_quota", 1)
+            .within("backend_quota", some.clone())
+            .within("overload", some.clone()),
         Expected::counted("Lost lines and spans")
             .within("audit log", some)
             .others(0.0..=0.0),
@@ -317,6 +318,29 @@ fn faults_of_a_member_fire_their_alerts() {
     server.wait_for("the panels", || {
         dashboard.compare(&server, &expected, Rates::GrowthSince(since), now())
     });
+}
+
+#[test]
+fn a_history_that_nothing_compacts_is_announced_before_it_stops_its_tenant() {
+    requires!(program("prometheus"));
+    let flags = ["--quota-backend-bytes=32Mi", "--prefix-quotas=/shop/=1Mi"];
+    let test = support::start_with(|config| flags.iter().fold(config, |config, flag| config.flag(flag)));
+    let server = Prometheus::start(&targets(&[test.node.address()]), &rules(HASTY_MINUTE));
+    let rpc = test.node.rpc();
+    let rewrite = || put(&rpc, "/shop/state", 500_000);
+    (0..20).for_each(|_| drop(rewrite().unwrap()));
+    provoke(&server, "QuorateNotCompacted", || ());
+    while rewrite().is_ok() {}
+    for name in ["QuoratePrefixQuotaLow", "QuorateRefusing"] {
+        provoke(&server, name, || drop(rewrite()));
+    }
+    let report = quorate_kit::http::get(test.node.address(), "/quorate/member")
+        .unwrap()
+        .text();
+    assert!(report.contains("set --auto-compaction-retention"), "{report}");
+
+    let without_pods = Prometheus::start(&[Labels::Plain.target(0, test.node.address())], &rules(HASTY_MINUTE));
+    wait_until_firing(&without_pods, "QuorateMembersAbsent", &[""]);
 }
 
 /// Writes until the quota is reached, for a watcher that reads nothing. Returns its stream.

@@ -201,11 +201,7 @@ fn requests(load: &Load, members: &[String]) -> Vec<Expected> {
             .others(slow),
         by_outcome,
         Expected::counted("Failed requests by member").each(members, |_| ZERO),
-        Expected::counted("Refusals by limit")
-            .is("prefix quota", load.count(|call| call.outcome == "refused"))
-            .is("overload", 0)
-            .is("memory quota", 0)
-            .is("rate limit", 0),
+        Expected::counted("Refusals by limit").is("prefix_quota", load.count(|call| call.outcome == "refused")),
         Expected::counted("Lost lines and spans")
             .is("audit log", 0)
             .is("log", 0)
