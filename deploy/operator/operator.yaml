@@ -29,6 +29,9 @@ automountServiceAccountToken: false
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: quorate-operator
     app.kubernetes.io/name: quorate-operator
@@ -154,11 +157,17 @@ spec:
               monitoring:
                 default:
                   alerts: false
+                  dashboard: false
                   podMonitor: false
-                description: Objects for the Prometheus operator.
+                description: Objects for the Prometheus operator and for Grafana.
                 properties:
                   alerts:
                     default: false
+                    type: boolean
+                  dashboard:
+                    default: false
+                    description: A ConfigMap with the label grafana_dashboard, for
+                      Grafana's sidecar.
                     type: boolean
                   labels:
                     additionalProperties:
@@ -169,6 +178,13 @@ spec:
                   podMonitor:
                     default: false
                     type: boolean
+                  runbookUrl:
+                    description: Where you publish docs/runbook.md. Each alert links
+                      to its entry there.
+                    maxLength: 1000
+                    nullable: true
+                    pattern: ^[^\s"\\#]+$
+                    type: string
                 type: object
               networkPolicy:
                 default:
@@ -2957,6 +2973,9 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: quorate-operator
     app.kubernetes.io/name: quorate-operator
@@ -3191,6 +3210,9 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: quorate-operator
     app.kubernetes.io/name: quorate-operator
@@ -3526,6 +3548,9 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: quorate-operator
     app.kubernetes.io/name: quorate-operator
@@ -3715,6 +3740,9 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: quorate-operator
     app.kubernetes.io/name: quorate-operator
@@ -3839,6 +3867,20 @@ spec:
                 maxItems: 50
                 minItems: 1
                 type: array
+              secretTemplate:
+                description: Metadata for the Secret, such as the annotations with
+                  which a replicator copies it to another namespace.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    type: object
+                type: object
             required:
             - cluster
             - permissions
@@ -4011,6 +4053,7 @@ rules:
     - configmaps
     verbs:
     - create
+    - delete
     - get
     - patch
   - apiGroups:

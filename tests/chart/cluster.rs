@@ -24,8 +24,10 @@ fn the_node_understands_the_command_line_of_the_chart() {
         .unwrap();
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 
-    for job in ["Job", "CronJob"] {
-        let args = only(&all, job).arguments();
+    let jobs = Vec::from_iter(all.iter().filter(|object| object.kind().ends_with("Job")));
+    assert_eq!(jobs.len(), 3);
+    for job in jobs {
+        let args = job.arguments();
         let done = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")))
             .args(&args)
             .env_remove("KUBERNETES_SERVICE_HOST")
@@ -47,6 +49,7 @@ fn each_source_of_certificates_has_its_own_objects() {
         let Some(all) = QUORATE.rendered(&[secrets, &format!("tls.source={source:?}")]) else {
             return;
         };
+        let all = helm::without_volumes_job(all);
         let kinds = kinds(&all);
         for kind in ["Job", "CronJob", "Certificate", "Issuer", "Secret"] {
             assert_eq!(kinds.contains(&kind), has.contains(&kind), "{source}: {kind}");

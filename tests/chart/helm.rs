@@ -125,6 +125,12 @@ pub fn only<'a>(objects: &'a [Object], wanted: &str) -> &'a Object {
     }
 }
 
+/// Leaves out the Job for the claims, which each rendering without a cluster has.
+pub fn without_volumes_job(mut objects: Vec<Object>) -> Vec<Object> {
+    objects.retain(|object| !object.name().starts_with("kv-volumes"));
+    objects
+}
+
 pub fn kinds(objects: &[Object]) -> Vec<&str> {
     objects.iter().map(Object::kind).collect()
 }

@@ -29,6 +29,7 @@ fn a_new_release_takes_over_a_cluster_of_bitnamis_chart() {
     ];
     let values: Vec<_> = values.iter().map(String::as_str).collect();
     let Some(all) = QUORATE.rendered(&values) else { return };
+    let all = crate::helm::without_volumes_job(all);
     let job = only(&all, "Job");
     let password = job.at("/spec/template/spec/containers/0/env/0");
     assert_eq!(password["valueFrom"]["secretKeyRef"]["key"], "etcd-root-password");
@@ -74,6 +75,7 @@ fn without_import_there_is_no_job() {
     let Some(all) = QUORATE.rendered(&[r#"tls.source="certManager""#]) else {
         return;
     };
+    let all = crate::helm::without_volumes_job(all);
     assert!(!kinds(&all).contains(&"Job"));
     assert!(
         only(&all, "Service/kv-client")

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::apiserver::Server;
 use crate::helm::{self, Object};
-use crate::{operator, schema};
+use crate::schema;
 
 fn deploy() -> PathBuf {
     Path::new(helm::ROOT).join("deploy")
@@ -61,7 +61,7 @@ fn kubernetes_knows_every_field_of_the_manifests() {
         for object in helm::objects(&text) {
             match object.kind() {
                 "Kustomization" => check_kustomization(&object, deploy().join(&file).parent().unwrap()),
-                "QuorateCluster" => {} // see `samples_are_valid`
+                "QuorateCluster" | "QuorateUser" => {} // see `samples_are_valid`
                 _ => schema::check(&object),
             }
         }
@@ -95,7 +95,7 @@ fn each_object_names_its_namespace() {
     }
 }
 
-/// By the schema and the rules of `QuorateCluster`, which the server knows already.
+/// By the schema and the rules of their kinds, which the server knows already.
 pub fn samples_are_valid(server: &Server) {
     let samples = deploy().join("samples");
     let files = manifests(&samples);
@@ -104,7 +104,8 @@ pub fn samples_are_valid(server: &Server) {
         let text = std::fs::read_to_string(samples.join(&file)).unwrap();
         for (place, mut object) in helm::objects(&text).into_iter().enumerate() {
             object.0["metadata"]["name"] = format!("{}-{place}", file.file_stem().unwrap().to_str().unwrap()).into();
-            let created = server.create(operator::CLUSTERS, &object);
+            let resource = format!("quorate.io/v1alpha1/{}s", object.kind().to_lowercase());
+            let created = server.create(&resource, &object);
             created.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         }
     }
@@ -115,4 +116,11 @@ fn check_kustomization(object: &Object, directory: &Path) {
         let path = directory.join(resource.as_str().unwrap());
         assert!(path.exists(), "{} does not exist", path.display());
     }
+}
+
+#[test]
+fn the_first_example_of_the_controller_is_a_sample() {
+    let sample = std::fs::read_to_string(deploy().join("samples/application.yaml")).unwrap();
+    let (_, objects) = sample.split_once('\n').unwrap();
+    assert!(helm::OPERATOR.read("README.md").contains(objects));
 }

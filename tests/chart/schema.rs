@@ -1,6 +1,7 @@
 //! Whether Kubernetes knows every field that the charts set. An object must survive the way into the type of its kind
 //! and back, because the types drop what they don't know.
 
+use k8s_openapi::api::admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret, Service, ServiceAccount};
@@ -81,6 +82,10 @@ pub fn check(object: &Object) {
         ("rbac.authorization.k8s.io/v1", "ClusterRole") => round_trips::<ClusterRole>,
         ("rbac.authorization.k8s.io/v1", "ClusterRoleBinding") => round_trips::<ClusterRoleBinding>,
         ("apiextensions.k8s.io/v1", "CustomResourceDefinition") => round_trips::<CustomResourceDefinition>,
+        ("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy") => round_trips::<ValidatingAdmissionPolicy>,
+        ("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicyBinding") => {
+            round_trips::<ValidatingAdmissionPolicyBinding>
+        }
         ("cert-manager.io/v1", "Certificate") => is_known::<third_party_crds::Certificate>,
         ("cert-manager.io/v1", "Issuer") => is_known::<third_party_crds::Issuer>,
         ("monitoring.coreos.com/v1", "PodMonitor") => is_known::<third_party_crds::PodMonitor>,

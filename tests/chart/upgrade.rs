@@ -149,6 +149,10 @@ fn refuses_to_change_what_is_fixed(server: &Server) {
         ("replicaCount=1", "would leave no quorum"),
         (r#"storage.className="fast""#, "storage.className is fixed"),
         ("founders=5", "3 members have founded this cluster"),
+        (
+            r#"clients.mode="plaintext""#,
+            "clients.mode is fixed at the installation: leave it at mutualTLS",
+        ),
     ] {
         let message = server.helm("upgrade", "kv", &QUORATE.path(), &[value]).unwrap_err();
         assert!(message.contains(text), "{value}: {message}");

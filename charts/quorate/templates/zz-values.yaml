@@ -34,3 +34,19 @@ Completes and checks the values. Helm renders the templates in reverse alphabeti
 {{- if and .Values.importFrom (eq .Values.bootstrap "restore") }}
 {{- fail "with bootstrap=restore, name the old cluster in the QuorateRestore instead of importFrom" }}
 {{- end }}
+{{- /* A QuorateCluster refuses the same changes. Old and new members could not reach each other, or their clients. */}}
+{{- range dig "spec" "template" "spec" "containers" list (include "quorate.live" . | fromJson) }}
+{{- if eq .name "quorate" }}
+{{- $flags := join " " .args }}
+{{- $mode := contains "--listen-client-urls=http://" $flags | ternary "plaintext" (contains "--trusted-ca-file=/etc/quorate/server/" $flags | ternary "mutualTLS" "password") }}
+{{- if ne $mode $.Values.clients.mode }}
+{{- fail (printf "clients.mode is fixed at the installation: leave it at %s" $mode) }}
+{{- end }}
+{{- $peer := lookup "v1" "Secret" $.Release.Namespace (printf "%s-peer" (include "quorate.name" $)) | default dict }}
+{{- $source := hasKey (dig "metadata" "annotations" dict $peer) "cert-manager.io/certificate-name" | ternary "certManager" "job" }}
+{{- $wasOwn := not (dig "metadata" "annotations" "quorate.io/user-secrets" "" (include "quorate.live" $ | fromJson)) }}
+{{- if and $peer $wasOwn (ne $.Values.tls.source "secrets") (ne $.Values.tls.source $source) }}
+{{- fail (printf "tls.source is fixed at the installation: leave it at %s" $source) }}
+{{- end }}
+{{- end }}
+{{- end }}

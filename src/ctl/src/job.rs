@@ -3,6 +3,7 @@
 //! The result is JSON after a success, and the error after a failure. With `--stage`, the command creates a member
 //! beside the one that is running, which takes its place at a start with `--restored-cluster-id`.
 
+mod keep_claims;
 mod login_check;
 
 use std::ffi::OsString;
@@ -38,7 +39,10 @@ struct Arguments {
     /// With --drop-previous: only list them
     #[arg(long, requires = "drop_previous")]
     dry_run: bool,
-    #[arg(last = true, required_unless_present = "drop_previous")]
+    /// Annotate this volume claim so that Argo CD does not prune it. May be repeated
+    #[arg(long, value_name = "NAME", conflicts_with = "command")]
+    keep_claim: Vec<String>,
+    #[arg(last = true, required_unless_present_any = ["drop_previous", "keep_claim"])]
     command: Vec<String>,
 }
 
@@ -63,6 +67,9 @@ type Dispatch = fn(&[OsString], &mut Output) -> Result<()>;
 /// `words` begins with `job`.
 pub fn run(words: &[OsString], dispatch: Dispatch, output: &mut Output) -> Result<()> {
     let arguments = Arguments::try_parse_from(words).map_err(|error| anyhow!(error_style::usage_error(&error)))?;
+    if !arguments.keep_claim.is_empty() {
+        return keep_claims::run(&arguments.keep_claim, output);
+    }
     if let Some(data_dir) = &arguments.drop_previous {
         for directory in Superseded::delete(data_dir, arguments.dry_run)? {
             output.line(directory.display());

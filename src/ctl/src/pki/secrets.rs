@@ -13,7 +13,7 @@ use quorate_pki::secrets::{
 use quorate_pki::utc;
 
 use crate::common::Output;
-use crate::kubernetes::{SecretsClient, entry};
+use crate::kubernetes::{ObjectClient, entry};
 
 /// In the order in which they must exist.
 const SUFFIXES: [&str; 4] = ["ca", "server", "peer", "client"];
@@ -60,7 +60,7 @@ pub struct Arguments {
 
 impl Arguments {
     pub fn run(mut self, output: &mut Output) -> Result<()> {
-        let api = SecretsClient::in_cluster()?;
+        let api = ObjectClient::<Secret>::in_cluster()?;
         if !self.client.is_empty() {
             output.warn("--client and --member have no effect on the Secrets");
         }
