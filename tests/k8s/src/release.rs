@@ -26,7 +26,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(90);
 pub struct Release {
     pub namespace: String,
     /// The kind of the object with the number of members.
-    kind: &'static str,
+    pub kind: &'static str,
     pub settings: Settings,
     /// For files of the clients, such as the certificates of the Secret.
     pub dir: PathBuf,

@@ -22,6 +22,7 @@ mod member_loss;
 mod nodes;
 mod placement;
 mod priorities;
+mod pruning;
 mod recovery;
 mod runbook;
 mod scaling;
@@ -62,6 +63,9 @@ const STEPS: &[Step] = &[
     step("ordered", "with OnDelete, the leader changes at most once in an upgrade", false, lifecycle::ordered),
     step("rollback", "a failed upgrade is rolled back, and both ways to scale work", true, gitops::rollback),
     step("template", "helm template | kubectl apply, again after kubectl scale", false, gitops::template),
+    step("argo", "Argo CD prunes a release and a QuorateCluster, and reports their health", false, pruning::argo),
+    step("flux", "Flux prunes the controller's manifests", false, pruning::flux),
+    step("move", "a QuorateCluster takes the place of a release", false, pruning::move_to_object),
     step("hibernate", "0 replicas, and back", true, scaling::hibernate),
     step("pod", "the leader's pod is deleted", false, member_loss::pod),
     step("volume", "a pod is deleted with its volume", true, member_loss::volume),
@@ -100,6 +104,7 @@ const STEPS: &[Step] = &[
     step("connections", "an upgrade refuses no connection to the Service", false, lifecycle::connections),
     step("drill", "restores, recoveries and accidents in a seeded order, under a checked client", false, drill::drill),
     step("logins", "each client mode, with a declared user", false, logins::logins),
+    step("leaked", "the README's user, whose Secret is revoked and then loses its owner", false, logins::leaked),
     step("console", "kubectl quorate console", false, console::console),
     step("rotate", "the CAs of both forms are rotated under load", false, upkeep::rotate),
     step("cert-manager", "cert-manager issues and renews the certificates of both forms", false, certificates::cert_manager),

@@ -2,7 +2,7 @@
 
 use crate::controller::Replaced;
 use crate::kubectl::attempt;
-use crate::release::{Release, TIMEOUT};
+use crate::release::Release;
 use crate::settings::Settings;
 
 /// The test cluster has no registry and its images exist already, so `docker push` names one of them on each node.
@@ -80,7 +80,8 @@ pub fn readme(settings: &Settings) -> String {
         &example,
     )
     .unwrap();
-    release.wait_members(3, TIMEOUT);
+    release.wait_reason("quorateuser/shop", "Created");
+    release.kubectl(&["delete", "quorateuser/shop"]);
     "a release and two QuorateClusters served".to_owned()
 }
 
@@ -92,7 +93,8 @@ pub fn plain(settings: &Settings) -> String {
         cp -r deploy "$QUORATE_BED_DIR" && cd "$QUORATE_BED_DIR/deploy"
         sed -i 's|newName: |&localhost/plain/|' */kustomization.yaml
         sed -i 's|--image=|&localhost/plain/|' operator/operator.yaml
-        trap 'kubectl delete --ignore-not-found -k operator' EXIT
+        # The first run keeps the definitions.
+        trap 'kubectl delete --ignore-not-found -k operator || { sleep 5; kubectl delete --ignore-not-found -k operator; }' EXIT
         kubectl apply --server-side -k operator
         kubectl wait crd/quorateclusters.quorate.io --for=condition=Established
         kubectl apply -f samples/small.yaml"#;

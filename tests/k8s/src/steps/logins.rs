@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::kubectl::{attempt, wait_for};
 use crate::release::{Release, TIMEOUT};
@@ -10,7 +10,10 @@ use crate::settings::Settings;
 
 /// Runs `quoratectl` as an application would, with these entries of the Secret of the user `shop`.
 fn as_shop(release: &Release, entries: &[&str], command: &str) -> Result<String, String> {
-    let secret = release.get(&["secret", "shop-quorate"])?;
+    with_secret(release, &release.get(&["secret", "shop-quorate"])?, entries, command)
+}
+
+fn with_secret(release: &Release, secret: &Value, entries: &[&str], command: &str) -> Result<String, String> {
     let entry =
         |key: &str| String::from_utf8(BASE64_STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()).unwrap();
     let file = |flag: &str, key: &str| {
@@ -99,4 +102,37 @@ pub fn logins(settings: &Settings) -> String {
         );
     }
     "certificates, passwords over TLS, and plaintext".to_owned()
+}
+
+pub fn leaked(settings: &Settings) -> String {
+    let release = Release::empty_namespace(settings, "leaked", "quoratecluster");
+    let objects = super::docs::block(settings, "quorate-operator", "# ", "yaml");
+    attempt("kubectl", &["--namespace=leaked", "apply", "-f", "-"], &objects).unwrap();
+    release.wait_reason("quorateuser/shop", "Created");
+    release.wait_ready(3);
+    let entries = ["ca.crt", "tls.crt", "tls.key"];
+    as_shop(&release, &entries, "put /shop/a 1").unwrap();
+    let leaked = release.get(&["secret", "shop-quorate"]).unwrap();
+
+    release.kubectl(&["delete", "secret", "shop-quorate"]);
+    wait_for("a new Secret", TIMEOUT, || as_shop(&release, &entries, "get /shop/a"));
+    let refusal = with_secret(&release, &leaked, &entries, "get /shop/a").unwrap_err();
+    assert!(refusal.contains("permission denied"), "{refusal}");
+
+    let orphan = r#"--patch={"metadata":{"ownerReferences":null}}"#;
+    release.kubectl(&["patch", "secret", "shop-quorate", orphan]);
+    for annotations in [json!({ "replicate-to": "shop" }), json!({})] {
+        let spec = json!({ "permissions": [{ "prefix": "/shop/" }], "secretTemplate": { "annotations": annotations } });
+        release.declare("QuorateUser", "shop", spec);
+        wait_for("the template and the owner", TIMEOUT, || {
+            let found = release.get(&["secret", "shop-quorate"])?["metadata"].take();
+            let has_template = found["annotations"]["replicate-to"] == annotations["replicate-to"];
+            let is_done = has_template && found["ownerReferences"].is_array();
+            is_done.then_some(()).ok_or_else(|| found.to_string())
+        });
+    }
+    as_shop(&release, &entries, "get /shop/a").unwrap();
+    release.kubectl(&["delete", "quorateuser", "shop", "--timeout=60s"]);
+    assert!(!release.ctl(0, &["role", "list"]).contains("quorate.io"));
+    "the old certificate was refused".to_owned()
 }
