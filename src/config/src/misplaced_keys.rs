@@ -1,4 +1,4 @@
-//! Finds bootstrap settings that a configuration file has in a place where nothing reads them. Without such a setting,
+//! Finds bootstrap settings that a configuration file has under a key which nothing reads. Without such a setting,
 //! each member would found a cluster of its own.
 
 use std::collections::HashSet;
@@ -25,6 +25,7 @@ const BOOTSTRAP_FLAGS: [&str; 10] = [
 pub(super) fn find(document: &Document, root: usize) -> Vec<String> {
     let has_value = |at: &usize| match document.node(*at) {
         Node::Text(text) => !text.is_empty(),
+        Node::List(items) => !items.is_empty(),
         Node::Null | Node::Map(_) => false,
         _ => true,
     };
@@ -45,18 +46,35 @@ pub(super) fn find(document: &Document, root: usize) -> Vec<String> {
                     maps.push((format!("{path}."), *at));
                 }
             } else if let Some(flag) = unset.iter().find(|flag| is_meant(flag, &path)) {
-                found.push(format!("{path} must be {}", key_path(flag)));
+                found.push(match key_path(flag) {
+                    right if right == path => format!("a later, empty {path} replaces this one"),
+                    right => format!("{path} must be {right}"),
+                });
             }
         }
     }
     found
 }
 
-/// Whether the last key of `path` is the flag, its variable, or its nested key.
+/// Whether `path` ends like the flag, its variable or its nested key, in any spelling and with at most one typo.
 fn is_meant(flag: &Flag, path: &str) -> bool {
-    let path = path.to_ascii_lowercase().replace('_', "-");
-    let (block, key) = path.rsplit_once('.').unwrap_or(("", &path));
-    let key = key.trim_start_matches('-');
-    let key = key.strip_prefix("etcd-").unwrap_or(key);
-    key == flag.name || block.contains("discovery") && flag.name.strip_prefix("discovery-") == Some(key)
+    let letters = |text: &str| {
+        text.replace(|letter: char| !letter.is_alphanumeric(), "")
+            .to_lowercase()
+    };
+    let nested = key_path(flag);
+    let mut names = vec![letters(flag.name)];
+    // `token` alone is too common a word, unless it has slipped out of its block.
+    if let Some((_, inner)) = nested.split_once('.') {
+        let last = inner.rsplit('.').next().unwrap_or(inner);
+        if path == inner || path.contains("discovery") && path.ends_with(&format!(".{last}")) {
+            return true;
+        }
+        names.push(letters(&nested));
+    }
+    let ends = std::iter::once(path).chain(path.match_indices('.').map(|(at, _)| &path[at..]));
+    ends.map(letters).any(|end| {
+        let end = end.strip_prefix("etcd").unwrap_or(&end);
+        names.iter().any(|name| strsim::osa_distance(end, name) <= 1)
+    })
 }

@@ -108,7 +108,10 @@ impl Builder {
                 Event::SequenceStart(_, anchor, _) => self.start(Node::List(Vec::new()), line, anchor)?,
                 Event::MappingStart(_, anchor, _) => self.start(Node::Map(Vec::new()), line, anchor)?,
                 Event::SequenceEnd | Event::MappingEnd => {
-                    if let Some(open) = self.open.pop() {
+                    if let Some(mut open) = self.open.pop() {
+                        if let Node::Map(entries) = &mut open.node {
+                            self.merge(entries);
+                        }
                         self.add(open.node, open.line, open.anchor)?;
                     }
                 }
@@ -130,6 +133,31 @@ impl Builder {
                 .push(format!("line {line}: only the first document is read"));
         }
         Ok(self.document)
+    }
+
+    /// Replaces the key `<<` by the entries of its mappings. Own keys win, and then those of the earlier mapping.
+    fn merge(&self, entries: &mut Vec<(String, usize)>) {
+        let merged = Vec::from_iter(entries.extract_if(.., |(key, _)| key == "<<"));
+        for (key, at) in merged {
+            let sources = match self.document.node(at) {
+                Node::Map(_) => std::slice::from_ref(&at),
+                Node::List(items) => items,
+                _ => {
+                    entries.push((key, at));
+                    continue;
+                }
+            };
+            for source in sources {
+                let Node::Map(inherited) = self.document.node(*source) else {
+                    continue;
+                };
+                for entry in inherited.iter().rev() {
+                    if entries.iter().all(|(own, _)| *own != entry.0) {
+                        entries.insert(0, entry.clone());
+                    }
+                }
+            }
+        }
     }
 
     fn wants_key(&self) -> bool {

@@ -143,12 +143,25 @@ fn a_bootstrap_setting_in_a_wrong_place_is_found() {
         ("initial_cluster: a=b", "initial_cluster must be initial-cluster"),
         ("ETCD_DISCOVERY_SRV: a", "ETCD_DISCOVERY_SRV must be discovery-srv"),
         ("etcd: {discovery: u}", "etcd.discovery must be discovery"),
+        ("initialCluster: a=b", "initialCluster must be initial-cluster"),
+        ("inital-cluster: a=b", "inital-cluster must be initial-cluster"),
+        ("initial: {cluster: a=b}", "initial.cluster must be initial-cluster"),
+        ("token: t", "token must be discovery-config.token"),
+        ("discovery-endpoints: []", ""),
         ("all: &a {initial-cluster-token: t}\n<<: *a", ""),
         ("discovery-token: ''\ndiscovery-fallback: proxy\nother: {token: t}", ""),
     ] {
         let found = from_file(text).unwrap().config.misplaced_bootstrap_keys;
         assert_eq!(found.join("; "), expected, "{text}");
     }
+}
+
+#[test]
+fn merged_keys_count_unless_the_mapping_has_its_own() {
+    let text = "a: &a {name: first, data-dir: d}\nb: &b {name: second, wal-dir: w}\n<<: [*a, *b]\ndata-dir: own";
+    let config = from_file(text).unwrap().config;
+    assert_eq!(config.name, "first");
+    assert_eq!((config.data_dir, config.wal_dir), ("own".into(), Some("w".into())));
 }
 
 #[test]
