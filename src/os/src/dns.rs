@@ -137,6 +137,7 @@ impl Servers {
 
     async fn query(&self, query: Query) -> Result<Vec<RData>, Error> {
         let mut failure = "there is no name server".to_owned();
+        let mut is_empty = false;
         for _ in 0..self.attempts {
             for (address, pool) in &self.pools {
                 let response = pool.lookup(query.clone(), DnsRequestOptions::default());
@@ -147,7 +148,8 @@ impl Servers {
                         let records = Vec::from_iter(wanted.map(|record| record.data.clone()));
                         return Some(records).filter(|found| !found.is_empty()).ok_or(Error::NotFound);
                     }
-                    Err(NetError::Dns(DnsError::NoRecordsFound(empty))) if is_referral(&empty) => {
+                    Err(NetError::Dns(DnsError::NoRecordsFound(empty))) if !is_conclusive(&empty) => {
+                        is_empty |= empty.ns.is_none();
                         "lame referral".to_owned()
                     }
                     Err(NetError::Dns(DnsError::NoRecordsFound(_))) => return Err(Error::NotFound),
@@ -155,14 +157,19 @@ impl Servers {
                 };
                 failure = format!("name server {address}: {reason}");
             }
+            // Small servers such as dnsmasq say in this way that a name has only other records.
+            if is_empty {
+                return Err(Error::NotFound);
+            }
         }
         Err(Error::Failed(failure))
     }
 }
 
-/// A server without recursion names other servers, and says nothing about the name itself.
-fn is_referral(empty: &NoRecords) -> bool {
-    empty.response_code == ResponseCode::NoError && empty.ns.is_some() && empty.soa.is_none()
+/// A server without recursion sends an empty response that says nothing about the name. Go tells by two flags, which
+/// hickory does not pass on.
+fn is_conclusive(empty: &NoRecords) -> bool {
+    empty.response_code == ResponseCode::NXDomain || empty.soa.is_some()
 }
 
 #[cfg(test)]

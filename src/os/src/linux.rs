@@ -122,7 +122,8 @@ pub fn resolver_config() -> crate::dns::ConfigResult {
 
     /// Go and the C library query these if the file is missing or names no server.
     const LOCAL_SERVERS: &[u8] = b"\nnameserver 127.0.0.1\nnameserver ::1\n";
-    let text = fs::read(crate::dns::RESOLV_CONF).unwrap_or_default();
+    let mut text = fs::read(crate::dns::RESOLV_CONF).unwrap_or_default();
+    text.retain(|byte| *byte != b'\r');
     parse_resolv_conf(&text).or_else(|_| parse_resolv_conf([&text, LOCAL_SERVERS].concat()))
 }
 

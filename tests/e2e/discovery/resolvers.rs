@@ -56,6 +56,23 @@ fn zone_of(dir: &Path, node: &Node) -> Dns {
     server(dir, &records)
 }
 
+/// Responds to each query without records, authority or recursion. dnsmasq can't do that.
+fn lame_server() -> String {
+    const HEADER_BYTES: usize = 12;
+    let address = Dns::free_address();
+    let socket = UdpSocket::bind((address.as_str(), 53)).unwrap();
+    std::thread::spawn(move || {
+        let mut message = [0; 1500];
+        while let Ok((_, client)) = socket.recv_from(&mut message) {
+            let name_bytes = message[HEADER_BYTES..].iter().position(|byte| *byte == 0).unwrap() + 1;
+            // A response that has only the question, which is a name, a type and a class.
+            message[2..HEADER_BYTES].copy_from_slice(&[0x81, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
+            let _ = socket.send_to(&message[..HEADER_BYTES + name_bytes + 4], client);
+        }
+    });
+    address
+}
+
 #[test]
 fn each_set_up_leads_etcdctl_and_quoratectl_to_the_same_cluster() {
     requires!(Mounts);
@@ -68,6 +85,7 @@ fn each_set_up_leads_etcdctl_and_quoratectl_to_the_same_cluster() {
     let silent = Dns::free_address();
     let _silent = UdpSocket::bind((silent.as_str(), 53)).unwrap();
     let dead = Dns::free_address();
+    let lame = lame_server();
     let [first, second, lacking, refusing] = [&first, &second, &lacking, &refusing].map(|dns| &dns.address);
     for (servers, more, domain, expected) in [
         (&[first, second][..], "", "kv.example", Some("first")),
@@ -75,6 +93,8 @@ fn each_set_up_leads_etcdctl_and_quoratectl_to_the_same_cluster() {
         (&[first, lacking], "", "kv.example", Some("first")),
         (&[lacking, first], "", "kv.example", None),
         (&[refusing, second], "", "kv.example", Some("second")),
+        (&[&lame, second], "", "kv.example", Some("second")),
+        (&[], &format!("nameserver {first}\r"), "kv.example", Some("first")),
         (&[&dead, second], "", "kv.example", Some("second")),
         (&[&silent, second], "", "kv.example.", Some("second")),
         (&[refusing, refusing, refusing, first], "", "kv.example", None),
