@@ -62,6 +62,7 @@ tls:
   # Certificate lifetime for job and certManager: a number followed by h, d or y.
   lifetime: 1y
   # With source=job: cron schedule for renewing certificates in the last third of their lifetime.
+  # A lifetime below 3d needs more than one run a day.
   # Empty: renew only on `helm upgrade`.
   renewSchedule: "23 4 * * *"
   secrets:

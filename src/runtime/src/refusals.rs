@@ -49,15 +49,15 @@ impl Refusals {
     }
 
     pub fn record(&self, limit: Limit, subject: &str, cause: &str) {
-        let refusals = self.count(limit);
+        self.count(limit);
         if self.0[limit as usize].logged.lock().is_due(subject, Instant::now()) {
-            warn!(limit = limit.label(), subject, cause, refusals, "{}", limit.message());
+            warn!(limit = limit.label(), subject, cause, "{}", limit.message());
         }
     }
 
-    /// Only counts. Returns the new total of the limit.
-    pub fn count(&self, limit: Limit) -> u64 {
-        self.0[limit as usize].count.fetch_add(1, Ordering::Relaxed) + 1
+    /// Only counts.
+    pub fn count(&self, limit: Limit) {
+        self.0[limit as usize].count.fetch_add(1, Ordering::Relaxed);
     }
 }
 

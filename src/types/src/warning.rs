@@ -36,5 +36,5 @@ warnings! {
     Volume = "volume", "QuorateVolumeFull", "a volume is nearly full: enlarge it";
     Prefix = "prefix", "QuoratePrefixQuotaLow", "a prefix has nearly reached its quota or its share: see `quoratectl limit list`";
     NoCompaction = "no_compaction", "QuorateNotCompacted", "nothing compacts the history, which grows until writes are refused: set --auto-compaction-retention";
-    Certificate = "certificate", "QuorateCertificateExpires", "the renewal of a certificate or its CA is overdue: the member's log names it";
+    Certificate = "certificate", "QuorateCertificateExpires", "the renewal of a certificate or its CA is overdue";
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use quorate_pki::lifetime::{Lifetime, rounded};
 use quorate_pki::{Authority, Certificate, utc};
@@ -10,6 +11,9 @@ use quorate_pki::{Authority, Certificate, utc};
 use super::directory::{Leaf, PkiDir};
 use super::{issue, load, warn_if_truncated};
 use crate::common::Output;
+
+/// As early as the members warn of it.
+const CA_NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 #[derive(Debug, Default, clap::Args)]
 pub struct Arguments {
@@ -48,6 +52,15 @@ impl Arguments {
         }
         if !failed.is_empty() {
             bail!("these certificates could not be renewed:\n{}", failed.join("\n"));
+        }
+        // No renewal helps then, and a new CA needs time to reach every client.
+        if let Some(ca) = trusted.iter().max_by_key(|ca| ca.not_after)
+            && ca.not_after.duration_since(utc::now()) < CA_NOTICE.min(ca.lifetime() / 10)
+        {
+            bail!(
+                "the CA expires on {}: replace it, beginning with `quoratectl pki rotate-ca begin`",
+                ca.not_after.date()
+            );
         }
         match next {
             Some((until, leaf)) if renewed == 0 => output.line(format_args!(

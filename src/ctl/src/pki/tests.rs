@@ -223,6 +223,21 @@ fn failures_say_what_to_do() {
 }
 
 #[test]
+fn renewal_fails_while_the_ca_is_about_to_expire() {
+    let pki = Pki::new();
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_after = (std::time::SystemTime::now() + std::time::Duration::from_secs(3 * 86_400)).into();
+    fs::create_dir(pki.path("")).unwrap();
+    fs::write(pki.path("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+    fs::write(pki.path("ca-key.pem"), key.serialize_pem()).unwrap();
+    pki.ok("init --member m0=10.0.0.1");
+    let said = pki.call("renew");
+    assert!(said.status != 0 && said.err.contains("rotate-ca begin"), "{}", said.err);
+}
+
+#[test]
 fn renewal_keeps_names_usages_and_keys() {
     let pki = Pki::created();
     let out = pki.ok("renew");

@@ -75,7 +75,18 @@ impl TrustStore {
         self.by_subject.values().flatten().map(|anchor| &anchor.certificate)
     }
 
-    /// The authorities that have vouched for somebody since they were loaded.
+    /// Takes over which authorities are in use, because a client with an open connection shows its CA only once.
+    pub(super) fn continue_from(&self, earlier: &Self) {
+        for old in earlier.by_subject.values().flatten() {
+            let same = self.named(&old.certificate.subject).iter();
+            for new in same.filter(|new| new.certificate.key == old.certificate.key) {
+                new.is_used
+                    .fetch_or(old.is_used.load(Ordering::Relaxed), Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// The authorities that have vouched for somebody since they were first loaded.
     pub(super) fn used(&self) -> impl Iterator<Item = &Certificate> {
         let anchors = self.by_subject.values().flatten();
         let used = anchors.filter(|anchor| anchor.is_used.load(Ordering::Relaxed));

@@ -15,9 +15,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::{info, warn};
 
-use super::certificate::Validity;
+use super::certificate::{Certificate, Validity};
+use super::chain::TrustStore;
 use super::credentials::Credentials;
-use super::expiry::{self, Expiry};
 use super::reload::{FileBacked, HasValidity, ReloadStatus, Reloadable};
 use super::suites::{self, TlsVersion};
 use super::unverified::AnyServer;
@@ -105,9 +105,12 @@ impl HasValidity for Generation {
         self.own.as_ref().map(|own| own.validity)
     }
 
-    fn expiry(&self) -> Option<Expiry> {
-        let trusted = self.servers.as_deref().map(Verifier::trusted);
-        expiry::earliest(&self.own.as_ref()?.chain, trusted)
+    fn chain(&self) -> &[Certificate] {
+        self.own.as_ref().map_or(&[], |own| &own.chain)
+    }
+
+    fn trusted(&self) -> Option<&TrustStore> {
+        self.servers.as_deref().map(Verifier::trusted)
     }
 }
 

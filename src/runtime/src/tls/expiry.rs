@@ -3,7 +3,7 @@
 //! These certificates count:
 //!
 //! * our own, and its issuers in the certificate file and in the CA file;
-//! * each authority of the CA file that has vouched for somebody since the file was loaded;
+//! * each authority of the CA file that has vouched for somebody since it was first loaded;
 //! * the last one of the CA file to expire, because nobody is accepted after that.
 //!
 //! Of several certificates for one authority the latest counts, because one valid chain is enough. An authority that

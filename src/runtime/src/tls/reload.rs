@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 
 use super::Error;
-use super::certificate::Validity;
-use super::expiry::Expiry;
+use super::certificate::{Certificate, Validity};
+use super::chain::TrustStore;
+use super::expiry::{self, Expiry};
 
 /// The files are checked for changes at most this often.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -22,7 +23,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A value built from files that may include our own certificate.
 pub(super) trait HasValidity {
     fn validity(&self) -> Option<Validity>;
-    fn expiry(&self) -> Option<Expiry>;
+    /// It begins with our own certificate.
+    fn chain(&self) -> &[Certificate];
+    fn trusted(&self) -> Option<&TrustStore>;
 }
 
 /// The state of a set of files, for metrics.
@@ -107,7 +110,14 @@ impl<T: HasValidity> FileBacked<T> {
         let is_postponed = matches!(built, Err(Error::OutsideValidity { .. }));
         check.postponed = is_postponed.then(Instant::now);
         check.refused = built.is_err();
-        (has_changed || !is_postponed).then(|| built.map(|built| self.current.store(Arc::new(built))))
+        (has_changed || !is_postponed).then(|| built.map(|built| self.replace(built)))
+    }
+
+    fn replace(&self, built: T) {
+        if let Some((new, old)) = built.trusted().zip(self.current().trusted()) {
+            new.continue_from(old);
+        }
+        self.current.store(Arc::new(built));
     }
 
     /// Refuses a certificate that is expired or not yet valid if the current one is valid.
@@ -124,8 +134,9 @@ impl<T: HasValidity> FileBacked<T> {
     }
 
     pub(super) fn reload_status(&self) -> ReloadStatus {
+        let current = self.current();
         ReloadStatus {
-            expiry: self.current().expiry(),
+            expiry: expiry::earliest(current.chain(), current.trusted()),
             refused: self.check.lock().refused,
         }
     }

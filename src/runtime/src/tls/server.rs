@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::address::{self, AddressError, SystemResolver};
 use super::certificate::{Certificate, Validity};
-use super::expiry::{self, Expiry};
+use super::chain::TrustStore;
 use super::reload::{FileBacked, HasValidity, ReloadStatus, Reloadable};
 use super::suites::{self, TlsVersion};
 use super::verify::{Rules, Verifier};
@@ -99,8 +99,12 @@ impl HasValidity for Generation {
         Some(self.validity)
     }
 
-    fn expiry(&self) -> Option<Expiry> {
-        expiry::earliest(&self.chain, self.clients.as_deref().map(Verifier::trusted))
+    fn chain(&self) -> &[Certificate] {
+        &self.chain
+    }
+
+    fn trusted(&self) -> Option<&TrustStore> {
+        self.clients.as_deref().map(Verifier::trusted)
     }
 }
 

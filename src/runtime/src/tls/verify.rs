@@ -133,6 +133,18 @@ impl Verifier {
         }
     }
 
+    fn check_server(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &str,
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.check(leaf, intermediates, Purpose::Server, Some(host), now)
+            .map(|()| ServerCertVerified::assertion())
+            .map_err(Refusal::report)
+    }
+
     fn check_name(&self, leaf: &Certificate, host: &str) -> Result<(), Refusal> {
         let for_host = leaf.names.check(host);
         match &self.discovery_domain {
@@ -199,9 +211,7 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.check(leaf, intermediates, Purpose::Server, Some(&host.to_str()), now)
-            .map(|()| ServerCertVerified::assertion())
-            .map_err(Refusal::report)
+        self.check_server(leaf, intermediates, &host.to_str(), now)
     }
 
     signature::handshake_methods!();
@@ -223,10 +233,7 @@ impl ServerCertVerifier for FixedHost {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.verifier
-            .check(leaf, intermediates, Purpose::Server, Some(&self.host), now)
-            .map(|()| ServerCertVerified::assertion())
-            .map_err(Refusal::report)
+        self.verifier.check_server(leaf, intermediates, &self.host, now)
     }
 
     signature::handshake_methods!();

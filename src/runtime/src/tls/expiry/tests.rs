@@ -94,4 +94,9 @@ fn another_authority_counts_once_a_client_depends_on_it() {
     chain::check(&trusted, &client, &[], Purpose::Client, 1, &algorithms).unwrap();
     assert_eq!(found(&[&leaf], &trusted).0, "other");
     assert_eq!(found(&[&leaf], &store(&[&other])).0, "other");
+    for (anchors, subject) in [(&[&root, &other][..], "other"), (&[&root], "leaf")] {
+        let reloaded = store(anchors);
+        reloaded.continue_from(&trusted);
+        assert_eq!(found(&[&leaf], &reloaded).0, subject);
+    }
 }
