@@ -114,6 +114,10 @@ const EXPECTED: &[&str] = &[
 /// Metrics that don't change during this test of a single healthy member, grouped by the reason.
 const UNCHANGED: &[(&str, &[&str])] = &[
     ("no sync is pending at a scrape", &["quorate_log_sync_pending_seconds"]),
+    (
+        "this member refuses nothing and is healthy",
+        &["quorate_refusals_total", "quorate_warning"],
+    ),
     ("this cluster is no standby", &["quorate_standby"]),
     (
         "tracing is off",

@@ -35,7 +35,7 @@ use quorate_types::proto::inspectpb::Limit;
 
 use self::prefixes::Prefixes;
 use self::rates::Rates;
-use self::shares::Space;
+use self::shares::Kept;
 use self::watchers::Watchers;
 use crate::member::Member;
 use crate::request_limits::RequestLimits;
@@ -47,7 +47,7 @@ pub struct Tenants {
     watchers: Arc<Watchers>,
     prefixes: Prefixes,
     /// By the quota's ID; see [`shares`].
-    kept: Mutex<HashMap<u32, Space>>,
+    kept: Mutex<HashMap<u32, Kept>>,
 }
 
 /// The replicated limits together with this member's flags.

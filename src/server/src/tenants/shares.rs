@@ -48,6 +48,14 @@ pub(super) struct Space {
     pub memory: u64,
 }
 
+/// Up to where a tenant may grow, whatever its share is.
+#[derive(Default)]
+pub(super) struct Kept {
+    limit: Space,
+    /// What its live keys took in the file at the last update.
+    live_bytes: u64,
+}
+
 /// A member's space at one moment.
 #[derive(Clone, Copy)]
 pub(super) struct Room {
@@ -87,13 +95,26 @@ impl Member {
             memory: self.memory_quota.state_bytes() as u64,
         };
         let mut all = self.tenants.kept.lock();
-        let before = *all.entry(quota.id).or_default();
+        let last = all.entry(quota.id).or_default();
+        // New live keys count little against the share, but they and their tombstones take the reserve in full.
+        let live_bytes = live_file_bytes(used);
+        let taken = 2 * live_bytes.saturating_sub(last.live_bytes);
+        let before = Space {
+            file: last.limit.file.saturating_sub(taken),
+            memory: last.limit.memory,
+        };
         let tenants = all.len() as u64;
         let step = whole.with(KEPT_DIVISOR, |whole, divisor| whole / divisor / tenants);
         let own = Space::of_prefix(used);
         let earned = before.with(room.share(), u64::max);
         let kept = own.with(step, u64::saturating_add).with(earned, u64::min);
-        all.insert(quota.id, kept);
+        all.insert(
+            quota.id,
+            Kept {
+                limit: kept,
+                live_bytes,
+            },
+        );
         Room { own, kept, ..room }
     }
 
@@ -135,25 +156,35 @@ impl Member {
 impl Room {
     /// What one tenant may use.
     pub fn share(&self) -> Space {
+        self.share_of_free().with(self.usable_kept(), u64::max)
+    }
+
+    fn share_of_free(&self) -> Space {
         let of_free = self.free().with(SHARE_OF_FREE, u64::saturating_mul);
-        let share = of_free.with(self.unused, |of_free, unused| {
+        of_free.with(self.unused, |of_free, unused| {
             of_free.max(unused / SMALL_TENANT_DIVISOR)
-        });
-        // Keys without a quota can use up the reserve, and a tenant must not be the one that fills the member.
+        })
+    }
+
+    /// Keys without a quota can use up the reserve, and a tenant must not be the one that fills the member.
+    fn usable_kept(&self) -> Space {
         let available = self.own.with(self.unused, |own, unused| own.saturating_add(unused / 2));
-        share.with(self.kept.with(available, u64::min), u64::max)
+        self.kept.with(available, u64::min)
     }
 
     /// A write that shrinks its prefix adds history, too, and a value can shrink by one byte a million times. So such a
     /// write only gets a larger share. One that halves what it replaces passes while anything is free, whatever its
     /// prefix has `used`.
     pub fn share_for(&self, delta: Delta, used: Space) -> Space {
-        let share = self.share();
-        let doubled = share.with(share, u64::saturating_add);
+        // The kept room is not doubled, because it includes all that the tenant uses.
+        let of_free = self.share_of_free();
+        let doubled = of_free
+            .with(of_free, u64::saturating_add)
+            .with(self.usable_kept(), u64::max);
         match delta {
             _ if delta.halves() => used.with(self.free(), u64::saturating_add).with(doubled, u64::max),
             _ if delta.shrinks() => doubled,
-            _ => share,
+            _ => self.share(),
         }
     }
 
