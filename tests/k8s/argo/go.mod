@@ -4,6 +4,7 @@ go 1.26
 
 require (
 	github.com/argoproj/gitops-engine v0.7.3
+	github.com/go-logr/logr v1.2.2
 	github.com/yuin/gopher-lua v1.1.2
 	k8s.io/apimachinery v0.23.1
 	k8s.io/client-go v0.23.1
@@ -23,7 +24,6 @@ require (
 	github.com/fatih/camelcase v1.0.0 // indirect
 	github.com/fvbommel/sortorder v1.0.1 // indirect
 	github.com/go-errors/errors v1.0.1 // indirect
-	github.com/go-logr/logr v1.2.2 // indirect
 	github.com/go-openapi/jsonpointer v0.19.5 // indirect
 	github.com/go-openapi/jsonreference v0.19.5 // indirect
 	github.com/go-openapi/swag v0.19.14 // indirect

@@ -5,7 +5,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"log"
@@ -13,11 +12,13 @@ import (
 	"time"
 
 	"github.com/argoproj/gitops-engine/pkg/cache"
-	"github.com/argoproj/gitops-engine/pkg/engine"
 	"github.com/argoproj/gitops-engine/pkg/sync"
 	"github.com/argoproj/gitops-engine/pkg/sync/common"
 	"github.com/argoproj/gitops-engine/pkg/utils/kube"
+	"github.com/argoproj/gitops-engine/pkg/utils/tracing"
+	"github.com/go-logr/logr"
 	lua "github.com/yuin/gopher-lua"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/tools/clientcmd"
 	"sigs.k8s.io/yaml"
@@ -48,18 +49,34 @@ func main() {
 		return isOwn, isOwn
 	}
 	cluster := cache.NewClusterCache(config, cache.SetNamespaces([]string{namespace}), cache.SetPopulateResourceInfoHandler(describe))
-	syncer := engine.NewEngine(config, cluster)
-	defer must(syncer.Run())()
-
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
-	defer cancel()
+	if err := cluster.EnsureSynced(); err != nil {
+		log.Fatal(err)
+	}
 	isManaged := func(resource *cache.Resource) bool { return resource.Info.(bool) }
-	options := []sync.SyncOpt{sync.WithOperationSettings(false, true, false, false), sync.WithManifestValidation(false)}
-	for _, result := range must(syncer.Sync(ctx, objects, isManaged, "0123456789", namespace, options...)) {
+
+	// As Argo CD's controller does, each turn compares the objects again and continues from the last state.
+	kubectl := &kube.KubectlCmd{Log: logr.Discard(), Tracer: tracing.NopTracer{}}
+	began := metav1.Now()
+	phase, message, results := common.OperationRunning, "", []common.ResourceSyncResult(nil)
+	for !phase.Completed() && time.Since(began.Time) < 2*time.Minute {
+		compared := sync.Reconcile(objects, must(cluster.GetManagedLiveObjs(objects, isManaged)), namespace, cluster)
+		turn, cleanup, err := sync.NewSyncContext("0123456789", compared, config, config, kubectl, namespace, cluster.GetOpenAPISchema(),
+			sync.WithInitialState(phase, message, results, began), sync.WithPrune(true), sync.WithManifestValidation(false),
+			sync.WithLogr(logr.Discard()))
+		must(turn, err).Sync()
+		phase, message, results = turn.GetState()
+		cleanup()
+		time.Sleep(time.Second)
+	}
+	for _, result := range results {
 		if result.Status == common.ResultCodeSyncFailed {
 			log.Fatalf("%s: %s", result.ResourceKey.String(), result.Message)
 		}
 		fmt.Printf("%s/%s %s\n", result.ResourceKey.Kind, result.ResourceKey.Name, result.Status)
+	}
+
+	if !phase.Successful() {
+		log.Fatalf("%s: %s", phase, message)
 	}
 
 	var checks struct{ Data map[string]string }
