@@ -30,7 +30,7 @@ jobs:
       - name: Run the tests as a contributor does
         run: tests/run
 
-  # Together, these are `tests/run --all`.
+  # Together, these are `tests/run --all` and the tests in tests/long.txt.
   all:
     name: ${{ matrix.part }}
     strategy:

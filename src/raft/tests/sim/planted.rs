@@ -215,9 +215,7 @@ fn every_planted_bug_is_found() {
 fn scheduling_messages_finds_the_stale_read() {
     let schedules = |seed: &u64| Plan::new(&SeededRng::new(*seed)).schedules;
     plant(Some(Bug::OldAckCounted));
-    let reports = crate::seeds(crate::DEFAULT_SEEDS)
-        .filter(schedules)
-        .map(|seed| run(seed, false));
+    let reports = (0..crate::DEFAULT_SEEDS).filter(schedules).map(|seed| run(seed, false));
     let failed = reports.into_iter().find(|report| report.failure.is_some());
     plant(None);
     let failed = failed.expect("the planted bug is not found");
