@@ -94,7 +94,6 @@ fn each_set_up_leads_etcdctl_and_quoratectl_to_the_same_cluster() {
         (&[lacking, first], "", "kv.example", None),
         (&[refusing, second], "", "kv.example", Some("second")),
         (&[&lame, second], "", "kv.example", Some("second")),
-        (&[], &format!("nameserver {first}\r"), "kv.example", Some("first")),
         (&[&dead, second], "", "kv.example", Some("second")),
         (&[&silent, second], "", "kv.example.", Some("second")),
         (&[refusing, refusing, refusing, first], "", "kv.example", None),
@@ -116,6 +115,24 @@ fn each_set_up_leads_etcdctl_and_quoratectl_to_the_same_cluster() {
             assert_eq!(found.as_deref(), expected, "{program:?} with\n{resolv_conf}");
         }
     }
+}
+
+/// Only for SRV records, because the C library looks up addresses, and ignores such a server.
+#[test]
+fn srv_lookups_read_a_resolv_conf_with_crlf() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let node = member(dir.path(), "only");
+    let dns = zone_of(dir.path(), &node);
+    let template = r#"{{len (lookupSRV "etcd-client" "tcp" "kv.example.")}}"#;
+    fs::write(dir.path().join("in"), template).unwrap();
+    let line = format!(
+        "template --once --src=in --dest=out --keys=/ --endpoints={}",
+        node.config.client_url()
+    );
+    let resolv_conf = format!("nameserver {}\r\n", dns.address);
+    run(dir.path(), &resolv_conf, &quoratectl(), &line).unwrap();
+    assert_eq!(fs::read_to_string(dir.path().join("out")).unwrap(), "1");
 }
 
 #[test]

@@ -126,6 +126,8 @@ fn a_tenant_keeps_room_that_its_neighbour_cannot_take() {
         wait_for(async move { support::put(&rpc, key, noise(bytes)).await })
     };
     (0..25).for_each(|_| drop(put("/calm/a", 1_000_000).unwrap()));
+    // The member updates the kept room once a second. A query for it would update it too, and hide a missing timer.
+    std::thread::sleep(std::time::Duration::from_secs(2));
     assert!((0..64).any(|_| put("/busy/a", 1_000_000).is_err()));
     (0..20).for_each(|_| drop(put("/calm/b", 1000).unwrap()));
     // The room is no second share.
