@@ -12,7 +12,7 @@ pub enum LookupError {
     NotFound(String),
     #[error("lookup {0}: the records name no target")]
     NoTarget(String),
-    /// Nobody knows whether the name has records.
+    /// The lookup has failed, so the name may still have records.
     #[error("lookup {0}: {1}")]
     Failed(String, String),
 }

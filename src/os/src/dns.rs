@@ -33,7 +33,7 @@ pub enum Error {
     /// A server has said so.
     #[error("no such host")]
     NotFound,
-    /// Nobody knows whether there are records.
+    /// The lookup has failed, so the name may still have records.
     #[error("{0}")]
     Failed(String),
 }

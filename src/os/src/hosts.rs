@@ -12,7 +12,7 @@ pub enum Error {
     /// The name has no address.
     #[error(transparent)]
     NotFound(io::Error),
-    /// Nobody knows whether it has one.
+    /// The lookup has failed, so the name may still have an address.
     #[error(transparent)]
     Failed(io::Error),
 }

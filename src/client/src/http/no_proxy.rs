@@ -36,7 +36,7 @@ fn entry_matches(entry: &str, server: &Url) -> bool {
         return pattern.parse() == Ok(address);
     }
     let host = server.host.to_ascii_lowercase();
-    // Unlike in Go, because endpoints from SRV records have a final dot, and nobody lists them so.
+    // Unlike in Go, because endpoints from SRV records have a final dot, which users leave out of the list.
     let [host, pattern] = [&host, pattern].map(|name| name.trim_end_matches('.'));
     match pattern.strip_prefix("*.").or(pattern.strip_prefix('.')) {
         Some(domain) => host.ends_with(&format!(".{domain}")),

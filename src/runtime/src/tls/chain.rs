@@ -39,7 +39,7 @@ pub(super) struct TrustStore {
 struct Anchor {
     bytes: CertificateDer<'static>,
     certificate: Certificate,
-    /// A chain has ended here, so somebody depends on it.
+    /// A verified chain has ended here, so a client or a peer depends on it.
     is_used: AtomicBool,
 }
 
@@ -86,7 +86,7 @@ impl TrustStore {
         }
     }
 
-    /// The authorities that have vouched for somebody since they were first loaded.
+    /// The authorities at which a verified chain has ended since they were first loaded.
     pub(super) fn used(&self) -> impl Iterator<Item = &Certificate> {
         let anchors = self.by_subject.values().flatten();
         let used = anchors.filter(|anchor| anchor.is_used.load(Ordering::Relaxed));

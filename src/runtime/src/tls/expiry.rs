@@ -1,9 +1,9 @@
-//! When a set of TLS files stops working, and when somebody should have renewed it.
+//! When a set of TLS files stops working, and when its renewal is due.
 //!
 //! These certificates count:
 //!
 //! * our own, and its issuers in the certificate file and in the CA file;
-//! * each authority of the CA file that has vouched for somebody since it was first loaded;
+//! * each authority of the CA file at which a verified chain has ended since it was first loaded;
 //! * the last one of the CA file to expire, because nobody is accepted after that.
 //!
 //! Of several certificates for one authority the latest counts, because one valid chain is enough. An authority that
