@@ -39,13 +39,17 @@ limits! {
     RequestSize = "request_size", "refused a request that is too large";
     TxnOps = "txn_ops", "refused a transaction that exceeds --max-txn-ops";
     ResponseSize = "response_size", "refused a request whose response would take too much memory";
+    LeaseTtl = "lease_ttl", "refused a lease whose TTL is too large";
+    Learners = "learners", "refused a learner that exceeds --max-learners";
     Queue = "queue", "refused a request because too many wait";
     /// Admission records it, because it refuses most requests before an entry point sees them.
     Overload = "overload", "refusing clients to stay within the memory limit";
     Connections = "connections", "too many connections from one address; closing new ones";
+    AllConnections = "all_connections", "no room for more connections; new ones wait";
     /// Only counted, because each rejected connection has etcd's log line.
     Tls = "tls", "rejected connection";
     Standby = "standby", "refused a write because this cluster is a standby";
+    DiscoveryRate = "discovery_rate", "refused a write to the discovery service";
     /// Any other status with the code `ResourceExhausted`.
     Other = "other", "refused a request because of a limit";
 }
@@ -96,6 +100,8 @@ impl Status {
             Some(Error::RequestTooLarge) => Limit::RequestSize,
             Some(Error::TooManyOps) => Limit::TxnOps,
             Some(Error::ResponseTooLarge) => Limit::ResponseSize,
+            Some(Error::LeaseTtlTooLarge) => Limit::LeaseTtl,
+            Some(Error::TooManyLearners) => Limit::Learners,
             Some(Error::Standby) => Limit::Standby,
             _ if is_exhausted => Limit::Other,
             _ => return None,

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_runtime::refusals::Refusals;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -177,6 +178,10 @@ impl Connection {
 
     fn is_stalled(&self, now_millis: u64) -> bool {
         self.unsent.load(Relaxed) > 0 && self.active_millis.load(Relaxed) + STALLED_MILLIS <= now_millis
+    }
+
+    pub(crate) fn refusals(&self) -> &Refusals {
+        &self.admission.limits.refusals
     }
 
     pub(crate) fn touch(&self) {

@@ -1,6 +1,8 @@
 //! One task per listener, which accepts connections and starts a task for each.
 
 use std::io;
+use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,9 +10,10 @@ use quorate_runtime::pause_detection;
 use quorate_runtime::tls::ServerTls;
 use quorate_types::Backoff;
 use quorate_types::refusal::Limit;
+use tokio::time::timeout;
 use tracing::warn;
 
-use super::connection_limit::Slots;
+use super::connection_limit::{Slot, Slots};
 use super::limits::{HalfOpen, ListenLimits};
 use super::stale_connections::Cohort;
 use super::{Binding, PortKind, Service, connection};
@@ -21,6 +24,8 @@ use crate::stop::{Signal, Stop};
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
 /// How often an error that lasts is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// A connection that waits for a slot counts as refused once in this time, so that the alert lasts as long as the wait.
+const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// State that all connections of a listener share.
 pub(super) struct Listener<A> {
@@ -39,6 +44,28 @@ impl<A> Listener<A> {
         match self.service.port_kind {
             PortKind::Peer => self.admission.connect_peer(),
             PortKind::Client | PortKind::Metrics => self.admission.connect().await,
+        }
+    }
+
+    /// Waits while all slots are taken. `None` if this address already has as many as it may.
+    async fn take_slot(&self, address: Option<IpAddr>) -> Option<Slot> {
+        let record = |limit, cause| {
+            let subject = address.map(|address| address.to_string()).unwrap_or_default();
+            self.limits.admission.refusals.record(limit, &subject, cause);
+        };
+        let mut entering = pin!(self.slots.enter(address));
+        loop {
+            match timeout(WAIT_INTERVAL, &mut entering).await {
+                Ok(Some(slot)) => return Some(slot),
+                Ok(None) => {
+                    record(Limit::Connections, "its connections leave no room for others");
+                    return None;
+                }
+                Err(_) => record(
+                    Limit::AllConnections,
+                    "the limit on open files or on memory allows no more",
+                ),
+            }
         }
     }
 }
@@ -67,7 +94,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, cl
                 // At most one accepted connection waits here. The others wait in the kernel's queue.
                 let admit = async {
                     let admitted = listener.admit().await;
-                    let slot = listener.slots.enter(address.map(|address| address.ip())).await;
+                    let slot = listener.take_slot(address.map(|address| address.ip())).await;
                     (admitted, slot)
                 };
                 let (admitted, slot) = tokio::select! {
@@ -75,12 +102,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, cl
                     () = close.cancelled() => return,
                     admitted = admit => admitted,
                 };
-                let Some(slot) = slot else {
-                    let subject = address.map(|address| address.ip().to_string()).unwrap_or_default();
-                    let refusals = &listener.limits.admission.refusals;
-                    refusals.record(Limit::Connections, &subject, "its connections leave no room for others");
-                    continue;
-                };
+                let Some(slot) = slot else { continue };
                 let listener = Arc::clone(&listener);
                 let stop = cohort.stop.child();
                 cohort
@@ -95,7 +117,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, cl
             // The peer port runs on the runtime of consensus, which stops before the port is closed.
             Err(error) if tokio::runtime::is_rt_shutdown_err(&error) => return,
             Err(error) => {
-                listener.limits.admission.refusals.count(Limit::Connections);
+                listener.limits.admission.refusals.count(Limit::AllConnections);
                 if is_due(&mut reported) {
                     warn!(%error, address = binding.address(), "accept failed; retrying");
                 }

@@ -21,6 +21,7 @@ use http::header::CONTENT_TYPE;
 use http::{Method as HttpMethod, Request, Response, StatusCode};
 use quorate_runtime::pause_detection;
 use quorate_types::error::transport;
+use quorate_types::refusal::Limit;
 use quorate_types::{Code, Status};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
@@ -84,11 +85,13 @@ impl<A: Api> Rpc<A> {
     }
 }
 
-fn too_many_calls() -> Response<()> {
+fn too_many_calls(conn: &ConnectionState) -> Response<()> {
     let status = Status::new(
         Code::ResourceExhausted,
         "too many calls at a time on this connection, try again later",
-    );
+    )
+    .because_of(Limit::Queue);
+    conn.admitted.refusals().record_status(&status, &[], conn.peer.addr);
     trailers::only(StatusCode::OK, &status)
 }
 
@@ -228,7 +231,7 @@ where
                         has_progress = true;
                         let headers = HeaderCharge::new(&conn, &request).filter(|_| !gated);
                         let Some(headers) = headers else {
-                            refuse(respond, too_many_calls());
+                            refuse(respond, too_many_calls(&conn));
                             continue;
                         };
                         match (route(&mut request, &conn, &*rpc.api, http.is_some()), headers.admit()) {

@@ -29,6 +29,7 @@ use quorate_edge::http::service::Handler;
 use quorate_edge::http::{Query, RequestBody};
 use quorate_edge::listen::limits::network;
 use quorate_types::Error;
+use quorate_types::refusal::Limit;
 
 use super::v2::V2;
 use crate::access::v2::OwnRequest;
@@ -117,7 +118,7 @@ async fn new_token(
             "the request needs a Host header with the name of this service",
         );
     };
-    if let Err(refused) = service.admit(&request) {
+    if let Err(refused) = service.admit((&ticket, &peer)) {
         return refused;
     }
     let token = format!("{:032x}", rand::random::<u128>());
@@ -156,7 +157,7 @@ async fn entries(
     match *request.method() {
         Method::GET | Method::HEAD => {}
         Method::PUT | Method::DELETE if may_write => {
-            if let Err(refused) = service.admit(&request) {
+            if let Err(refused) = service.admit((&ticket, &peer)) {
                 return refused;
             }
         }
@@ -204,11 +205,12 @@ fn own_url(request: &Request) -> Option<String> {
 }
 
 impl Service {
-    fn admit(&self, request: &Request) -> Result<(), Response> {
-        let peer = request.extensions().get::<Arc<PeerInfo>>();
-        let address = peer.and_then(|peer| Some(network(peer.addr?.ip())));
+    fn admit(&self, (ticket, peer): Origin<'_>) -> Result<(), Response> {
+        let address = peer.addr.map(|address| network(address.ip()));
         if !self.writes.lock().admits(address) {
             let text = "too many writes from this address; try again in a minute";
+            let subject = address.map(|address| address.to_string()).unwrap_or_default();
+            ticket.limits().refusals.record(Limit::DiscoveryRate, &subject, text);
             return Err(plain_error(StatusCode::TOO_MANY_REQUESTS, text));
         }
         Ok(())
