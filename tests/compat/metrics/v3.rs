@@ -82,6 +82,11 @@ async fn v3_metrics_count_what_etcds_count() {
         assert!(next::<pb::WatchResponse>(watch).await.canceled);
     }
     both.check("the end of a watcher");
+    // The test's client half-closes a stream before it resets it, and ours would end one without watchers with OK.
+    for watch in &mut watches {
+        watch.send(&create_watch()).await;
+        assert!(next::<pb::WatchResponse>(watch).await.created);
+    }
     drop(watches);
     both.check("the end of a watch stream");
 
@@ -247,13 +252,9 @@ impl Clients {
 
     /// Opens a stream to each cluster, with a watcher of the key `w`.
     async fn open_watches(&self) -> Vec<Bidi> {
-        let create = watch_request(RequestUnion::CreateRequest(pb::WatchCreateRequest {
-            key: "w".into(),
-            ..Default::default()
-        }));
         let mut streams = Vec::new();
         for rpc in &self.0 {
-            let mut stream = rpc.bidi("/etcdserverpb.Watch/Watch", &create).await.unwrap();
+            let mut stream = rpc.bidi("/etcdserverpb.Watch/Watch", &create_watch()).await.unwrap();
             assert!(next::<pb::WatchResponse>(&mut stream).await.created);
             streams.push(stream);
         }
@@ -314,6 +315,13 @@ impl Clients {
 
 async fn next<A: Message + Default>(stream: &mut Bidi) -> A {
     stream.next(LIMIT).await.unwrap().unwrap()
+}
+
+fn create_watch() -> pb::WatchRequest {
+    watch_request(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+        key: "w".into(),
+        ..Default::default()
+    }))
 }
 
 fn watch_request(request: RequestUnion) -> pb::WatchRequest {
