@@ -9,16 +9,15 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_resolver::config::{ResolverConfig, ResolverOpts};
+use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::xfer::FirstAnswer;
-use hickory_resolver::net::{DnsError, DnsHandle, NetError, NoRecords};
-use hickory_resolver::proto::op::{DnsRequestOptions, Query, ResponseCode};
+use hickory_resolver::net::{DnsHandle, NetError};
+use hickory_resolver::proto::op::{DnsRequestOptions, DnsResponse, Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
+use hickory_resolver::{ConnectionProvider as _, PoolContext, TlsConfig};
 
 use crate::hosts;
 
@@ -50,9 +49,7 @@ pub struct Service {
 
 /// The SRV records of a name. There is at least one.
 pub async fn services(name: &str) -> Result<Vec<Service>, Error> {
-    // ASCII comes first, because the rules for international names refuse underscores.
-    let parsed = Name::from_ascii(name).or_else(|_| Name::from_utf8(name));
-    let parsed = parsed.map_err(|_| Error::Failed("invalid domain name".to_owned()))?;
+    let parsed = parse(name).ok_or_else(|| Error::Failed("invalid domain name".to_owned()))?;
     let service = |data| match data {
         RData::SRV(srv) => Some(Service {
             priority: srv.priority,
@@ -64,6 +61,24 @@ pub async fn services(name: &str) -> Result<Vec<Service>, Error> {
     };
     let found = lookup(&parsed, RecordType::SRV).await?;
     Ok(found.into_iter().filter_map(service).collect())
+}
+
+/// The addresses of a name in DNS. There is at least one.
+///
+/// The C library reports no address if one of its queries fails and another finds nothing. So ask here before you act
+/// on an absence.
+pub async fn addresses(name: &str) -> Result<Vec<IpAddr>, Error> {
+    let parsed = parse(name).ok_or(Error::NotFound)?;
+    let mut found = Vec::new();
+    let mut error = Error::NotFound;
+    for kind in [RecordType::A, RecordType::AAAA] {
+        match lookup(&parsed, kind).await {
+            Ok(records) => found.extend(records.iter().filter_map(RData::ip_addr)),
+            Err(Error::NotFound) => {}
+            Err(failed) => error = failed,
+        }
+    }
+    if found.is_empty() { Err(error) } else { Ok(found) }
 }
 
 /// All names of an address: those in `/etc/hosts`, or else its PTR records. The C library returns only the first.
@@ -78,6 +93,11 @@ pub async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
     };
     let found = lookup(&Name::from(address), RecordType::PTR).await;
     Ok(found.map_err(io::Error::other)?.into_iter().filter_map(name).collect())
+}
+
+fn parse(name: &str) -> Option<Name> {
+    // ASCII comes first, because the rules for international names refuse underscores.
+    Name::from_ascii(name).or_else(|_| Name::from_utf8(name)).ok()
 }
 
 async fn lookup(name: &Name, kind: RecordType) -> Result<Vec<RData>, Error> {
@@ -116,60 +136,66 @@ fn candidates(name: &Name, config: &ResolverConfig, ndots: usize) -> Vec<Name> {
 }
 
 struct Servers {
-    /// A pool for each server, because a pool of several shares one timeout and stops at a refusal.
-    pools: Vec<(IpAddr, NameServerPool<TokioRuntimeProvider>)>,
+    servers: Vec<NameServerConfig>,
+    context: PoolContext,
     attempts: usize,
 }
 
 impl Servers {
     fn new(config: &ResolverConfig, mut options: ResolverOpts) -> Result<Self, NetError> {
         options.timeout = options.timeout.max(Duration::from_secs(1));
-        let attempts = options.attempts.max(1);
-        let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
-        let pools = config.name_servers().iter().take(SERVERS_MAX).map(|server| {
-            let context = Arc::clone(&context);
-            let pool = NameServerPool::from_config([server.clone()], context, TokioRuntimeProvider::default());
-            (server.ip, pool)
-        });
-        let pools = pools.collect();
-        Ok(Self { pools, attempts })
+        Ok(Self {
+            servers: config.name_servers().iter().take(SERVERS_MAX).cloned().collect(),
+            attempts: options.attempts.max(1),
+            context: PoolContext::new(options, TlsConfig::new()?),
+        })
     }
 
     async fn query(&self, query: Query) -> Result<Vec<RData>, Error> {
         let mut failure = "there is no name server".to_owned();
-        let mut is_empty = false;
         for _ in 0..self.attempts {
-            for (address, pool) in &self.pools {
-                let response = pool.lookup(query.clone(), DnsRequestOptions::default());
-                let reason = match response.first_answer().await {
-                    Ok(response) => {
-                        let answers = response.answers.iter();
-                        let wanted = answers.filter(|record| record.record_type() == query.query_type());
-                        let records = Vec::from_iter(wanted.map(|record| record.data.clone()));
-                        return Some(records).filter(|found| !found.is_empty()).ok_or(Error::NotFound);
-                    }
-                    Err(NetError::Dns(DnsError::NoRecordsFound(empty))) if !is_conclusive(&empty) => {
-                        is_empty |= empty.ns.is_none();
-                        "lame referral".to_owned()
-                    }
-                    Err(NetError::Dns(DnsError::NoRecordsFound(_))) => return Err(Error::NotFound),
-                    Err(error) => error.to_string(),
-                };
-                failure = format!("name server {address}: {reason}");
-            }
-            // Small servers such as dnsmasq say in this way that a name has only other records.
-            if is_empty {
-                return Err(Error::NotFound);
+            for server in &self.servers {
+                let response = self.exchange(server, &query).await.map_err(|error| error.to_string());
+                match response.and_then(|response| records_in(&response, query.query_type())) {
+                    Ok(records) if records.is_empty() => return Err(Error::NotFound),
+                    Ok(records) => return Ok(records),
+                    Err(reason) => failure = format!("name server {}: {reason}", server.ip),
+                }
             }
         }
         Err(Error::Failed(failure))
     }
+
+    /// Tries UDP, and then TCP if the response was truncated. This bypasses hickory's pools, because they turn an empty
+    /// response into an error that lacks its flags.
+    async fn exchange(&self, server: &NameServerConfig, query: &Query) -> Result<DnsResponse, NetError> {
+        // It owns the tasks of its connections, so it must outlive the response.
+        let runtime = TokioRuntimeProvider::default();
+        for protocol in &server.connections {
+            let connecting = runtime.new_connection(server.ip, protocol, &self.context)?;
+            let connection = connecting.await?;
+            let responses = connection.lookup(query.clone(), DnsRequestOptions::default());
+            let response = responses.first_answer().await?;
+            if !response.truncation {
+                return Ok(response);
+            }
+        }
+        Err("the response is truncated".into())
+    }
 }
 
-/// A server without recursion sends an empty response that says nothing about the name. Go tells by two flags, which
-/// hickory does not pass on.
-fn is_conclusive(empty: &NoRecords) -> bool {
-    empty.response_code == ResponseCode::NXDomain || empty.soa.is_some()
+/// The records of a response. It fails if the response says nothing about the name, so the next server is tried.
+fn records_in(response: &DnsResponse, kind: RecordType) -> Result<Vec<RData>, String> {
+    let is_lame = response.answers.is_empty() && !response.authoritative && !response.recursion_available;
+    match response.response_code {
+        ResponseCode::NXDomain => Ok(Vec::new()),
+        ResponseCode::NoError if is_lame => Err("lame referral".to_owned()),
+        ResponseCode::NoError => {
+            let wanted = response.answers.iter().filter(|record| record.record_type() == kind);
+            Ok(wanted.map(|record| record.data.clone()).collect())
+        }
+        code => Err(code.to_string()),
+    }
 }
 
 #[cfg(test)]

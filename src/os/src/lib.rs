@@ -12,7 +12,7 @@
 //! * [`signals`]: the signals that this process ignores.
 //! * [`systemd`]: the sockets for notifications and for the journal.
 //! * [`nss`]: host name lookups of statically linked programs.
-//! * `dns`: SRV records, and the names of an address.
+//! * `dns`: SRV records, the names of an address, and whether a name really has none.
 //!
 //! [`atomic_file`] replaces files and [`hosts`] resolves host names, in the same way on every system.
 //!

@@ -56,8 +56,20 @@ fn zone_of(dir: &Path, node: &Node) -> Dns {
     server(dir, &records)
 }
 
-/// Responds to each query without records, authority or recursion. dnsmasq can't do that.
+/// Responds without records, authority or recursion.
 fn lame_server() -> String {
+    empty_server(|_| [0x81, 0])
+}
+
+/// Says that a name has no IPv6 address, and fails for all other types.
+fn half_failing_server() -> String {
+    const AAAA: u8 = 28;
+    const SERVFAIL: u8 = 2;
+    empty_server(|kind| [0x85, 0x80 | if kind == AAAA { 0 } else { SERVFAIL }])
+}
+
+/// Responds without records, and with the header's `flags` for the type of the query. dnsmasq can't do that.
+fn empty_server(flags: fn(u8) -> [u8; 2]) -> String {
     const HEADER_BYTES: usize = 12;
     let address = Dns::free_address();
     let socket = UdpSocket::bind((address.as_str(), 53)).unwrap();
@@ -66,7 +78,8 @@ fn lame_server() -> String {
         while let Ok((_, client)) = socket.recv_from(&mut message) {
             let name_bytes = message[HEADER_BYTES..].iter().position(|byte| *byte == 0).unwrap() + 1;
             // A response that has only the question, which is a name, a type and a class.
-            message[2..HEADER_BYTES].copy_from_slice(&[0x81, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
+            let [high, low] = flags(message[HEADER_BYTES + name_bytes + 1]);
+            message[2..HEADER_BYTES].copy_from_slice(&[high, low, 0, 1, 0, 0, 0, 0, 0, 0]);
             let _ = socket.send_to(&message[..HEADER_BYTES + name_bytes + 4], client);
         }
     });
@@ -117,6 +130,32 @@ fn each_set_up_leads_etcdctl_and_quoratectl_to_the_same_cluster() {
     }
 }
 
+#[test]
+fn records_that_exceed_a_datagram_are_all_found() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let node = member(dir.path(), "only");
+    let record = |port| format!("--srv-host=_etcd._tcp.kv.example,member-{port}.kv.example,{port}");
+    let dns = server(dir.path(), &Vec::from_iter((1..=100).map(record)));
+    fs::write(
+        dir.path().join("in"),
+        r#"{{len (lookupSRV "etcd" "tcp" "kv.example.")}}"#,
+    )
+    .unwrap();
+    let line = format!(
+        "template --once --src=in --dest=out --keys=/ --endpoints={}",
+        node.config.client_url()
+    );
+    run(
+        dir.path(),
+        &format!("nameserver {}\n", dns.address),
+        &quoratectl(),
+        &line,
+    )
+    .unwrap();
+    assert_eq!(fs::read_to_string(dir.path().join("out")).unwrap(), "100");
+}
+
 /// Only for SRV records, because the C library looks up addresses, and ignores such a server.
 #[test]
 fn srv_lookups_read_a_resolv_conf_with_crlf() {
@@ -149,14 +188,14 @@ fn a_failed_lookup_fails_a_template_and_a_missing_name_does_not() {
     for call in [r#"lookupSRV "etcd" "tcp" "kv.example.""#, r#"lookupIP "kv.example.""#] {
         fs::write(dir.path().join("in"), format!("{{{{len ({call})}}}}")).unwrap();
         fs::write(dir.path().join("out"), "before").unwrap();
-        for (dns, expected) in [(&refusing, "before"), (&lacking, "0")] {
-            let printed = run(
-                dir.path(),
-                &format!("nameserver {}\n", dns.address),
-                &quoratectl(),
-                &line,
-            );
-            assert_eq!(printed.is_some(), expected == "0", "{call}");
+        for (address, expected) in [
+            (&refusing.address, "before"),
+            (&lame_server(), "before"),
+            (&half_failing_server(), "before"),
+            (&lacking.address, "0"),
+        ] {
+            let printed = run(dir.path(), &format!("nameserver {address}\n"), &quoratectl(), &line);
+            assert_eq!(printed.is_some(), expected == "0", "{call} at {address}");
             assert_eq!(fs::read_to_string(dir.path().join("out")).unwrap(), expected);
         }
     }

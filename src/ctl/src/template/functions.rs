@@ -5,14 +5,14 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Result, anyhow};
 use base64::Engine;
 use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use gtmpl_ng::{Context, Func, FuncError, Limits, Template, Value};
 use quorate_client::srv;
-use quorate_os::hosts;
+use quorate_os::{dns, hosts};
 
 use super::datetime;
 use super::non_utf8::{to_bytes, to_text};
@@ -269,14 +269,15 @@ fn sort_by_length(args: &[Value]) -> FuncResult {
 fn lookup_ip(args: &[Value], is_selected: fn(&IpAddr) -> bool) -> FuncResult {
     let host = one(args)?;
     let found = match hosts::resolve(&host, 0) {
-        Ok(found) => found,
-        Err(hosts::Error::NotFound(_)) => Vec::new(),
+        Ok(found) => found.iter().map(SocketAddr::ip).collect(),
+        Err(hosts::Error::NotFound(_)) => match tokio::runtime::Handle::current().block_on(dns::addresses(&host)) {
+            Ok(found) => found,
+            Err(dns::Error::NotFound) => Vec::new(),
+            Err(dns::Error::Failed(error)) => return Err(failed(format!("lookup {host}: {error}"))),
+        },
         Err(hosts::Error::Failed(error)) => return Err(failed(format!("lookup {host}: {error}"))),
     };
-    let found = found
-        .iter()
-        .map(|address| address.ip().to_canonical())
-        .filter(is_selected);
+    let found = found.iter().map(IpAddr::to_canonical).filter(is_selected);
     let sorted: BTreeSet<_> = found.map(|address| address.to_string()).collect();
     Ok(Vec::from_iter(sorted).into())
 }
