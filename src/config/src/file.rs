@@ -85,7 +85,12 @@ fn read_text(settings: &mut Settings, text: &str, notices: &mut Vec<Record>) -> 
     };
     match document.node(root) {
         Node::Map(_) => {}
-        Node::Null => return Ok(Unread::default()),
+        Node::Null => {
+            return Ok(Unread {
+                misplaced: misplaced_keys::find(&document, root),
+                ..Unread::default()
+            });
+        }
         other => {
             return Err(Problem::Other(format!(
                 "expected a mapping of settings, found {}",

@@ -21,39 +21,75 @@ const BOOTSTRAP_FLAGS: [&str; 10] = [
     "discovery-srv-name",
 ];
 
+/// Keys that are no slip of the right one, and mean a flag all the same.
+const SYNONYMS: [(&str, &str); 2] = [
+    ("discovery", "discovery-url"),
+    ("discovery-srv", "discovery-config.srv"),
+];
+
 /// Returns a sentence for each setting that is only in a wrong place.
 pub(super) fn find(document: &Document, root: usize) -> Vec<String> {
-    let has_value = |at: &usize| match document.node(*at) {
+    let is_set = |flag: &Flag| node_of(flag, document, root).is_some_and(|at| has_value(document, at));
+    let unset = TABLE
+        .iter()
+        .filter(|flag| BOOTSTRAP_FLAGS.contains(&flag.name) && !is_set(flag));
+    let unset = Vec::from_iter(unset);
+    let mut found = Vec::new();
+    for (path, flag) in meant_flags(document, &unset) {
+        found.push(match key_path(flag) {
+            right if right == path => format!("a later, empty {path} replaces this one"),
+            right => format!("{path} must be {right}"),
+        });
+    }
+    for (path, _) in document.later.iter().flat_map(|later| meant_flags(later, &unset)) {
+        found.push(format!(
+            "{path} must come before the line \"---\", because only the first document is read"
+        ));
+    }
+    found
+}
+
+/// Each key that means one of `flags`, with its path.
+fn meant_flags<'a>(document: &Document, flags: &[&'a Flag]) -> Vec<(String, &'a Flag)> {
+    let mut found = Vec::new();
+    // Aliases can lead to one node in very many ways.
+    let mut visited = HashSet::new();
+    let mut blocks = Vec::from_iter(document.root().map(|root| (String::new(), root)));
+    while let Some((block, at)) = blocks.pop() {
+        match document.node(at) {
+            _ if !visited.insert(at) => {}
+            Node::List(items) => blocks.extend(items.iter().map(|item| (format!("{block}[]."), *item))),
+            Node::Map(entries) => {
+                for (name, value) in entries {
+                    let path = format!("{block}{name}");
+                    let mut fitting = flags.iter().filter(|flag| fits(flag, document, *value));
+                    match fitting.find(|flag| is_meant(flag, &path)) {
+                        Some(flag) => found.push((path, *flag)),
+                        None => blocks.push((format!("{path}."), *value)),
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+fn has_value(document: &Document, at: usize) -> bool {
+    match document.node(at) {
         Node::Text(text) => !text.is_empty(),
         Node::List(items) => !items.is_empty(),
         Node::Null | Node::Map(_) => false,
         _ => true,
-    };
-    let mut unset = Vec::from_iter(TABLE.iter().filter(|flag| BOOTSTRAP_FLAGS.contains(&flag.name)));
-    unset.retain(|flag| node_of(flag, document, root).filter(has_value).is_none());
-    let mut found = Vec::new();
-    // Aliases can lead to one mapping in very many ways.
-    let mut visited = HashSet::from([root]);
-    let mut maps = vec![(String::new(), root)];
-    while let Some((block, map)) = maps.pop() {
-        let Node::Map(entries) = document.node(map) else {
-            continue;
-        };
-        for (name, at) in entries {
-            let path = format!("{block}{name}");
-            if !has_value(at) {
-                if visited.insert(*at) {
-                    maps.push((format!("{path}."), *at));
-                }
-            } else if let Some(flag) = unset.iter().find(|flag| is_meant(flag, &path)) {
-                found.push(match key_path(flag) {
-                    right if right == path => format!("a later, empty {path} replaces this one"),
-                    right => format!("{path} must be {right}"),
-                });
-            }
-        }
     }
-    found
+}
+
+/// Whether the flag could have this value. Other tools use the word `discovery` too, but not for a URL.
+fn fits(flag: &Flag, document: &Document, at: usize) -> bool {
+    match flag.name {
+        "discovery" => matches!(document.node(at), Node::Text(text) if text.contains("://")),
+        _ => has_value(document, at),
+    }
 }
 
 /// Whether `path` ends like the flag, its variable or its nested key, in any spelling and with at most one typo.
@@ -64,6 +100,8 @@ fn is_meant(flag: &Flag, path: &str) -> bool {
     };
     let nested = key_path(flag);
     let mut names = vec![letters(flag.name)];
+    let synonyms = SYNONYMS.iter().filter(|(name, _)| *name == flag.name);
+    names.extend(synonyms.map(|(_, synonym)| letters(synonym)));
     // `token` alone is too common a word, unless it has slipped out of its block.
     if let Some((_, inner)) = nested.split_once('.') {
         let last = inner.rsplit('.').next().unwrap_or(inner);

@@ -3,7 +3,7 @@
 //!
 //! All nodes are in one list and refer to each other by index, so an alias never copies a node.
 
-use granit_parser::{Event, Parser, ScalarStyle, ScanError};
+use granit_parser::{Event, Parser, ScalarStyle, ScanError, Span};
 
 /// Maximum nesting. No configuration file needs more.
 const DEPTH_MAX: usize = 64;
@@ -38,12 +38,33 @@ pub(super) struct Document {
     nodes: Vec<(Node, usize)>,
     /// What has no effect, each with its line.
     pub ignored: Vec<String>,
+    /// The documents after this one, as far as they can be parsed.
+    pub later: Vec<Document>,
 }
 
 impl Document {
     /// Parses the first document of the text. An empty text gives an empty document. Errors name the line.
     pub fn parse(text: &str) -> Result<Self, String> {
-        Builder::default().build(text)
+        let options = granit_parser::options! { emit_comments: false };
+        let mut events = Parser::new_from_str_with_options(text, options);
+        let mut first = Builder::default().build(&mut events)?;
+        while let Ok(later) = Builder::default().build(&mut events)
+            && later.root().is_some()
+        {
+            first.later.push(later);
+        }
+        let has_settings = |later: &&Self| later.nodes.iter().any(|(node, _)| matches!(node, Node::Map(_)));
+        if let Some((_, line)) = first
+            .later
+            .iter()
+            .find(has_settings)
+            .and_then(|later| later.nodes.last())
+        {
+            first
+                .ignored
+                .push(format!("line {line}: only the first document is read"));
+        }
+        Ok(first)
     }
 
     pub fn root(&self) -> Option<usize> {
@@ -87,10 +108,12 @@ struct Open {
 }
 
 impl Builder {
-    fn build(mut self, text: &str) -> Result<Document, String> {
-        let options = granit_parser::options! { emit_comments: false };
-        let mut events = Parser::new_from_str_with_options(text, options);
-        for event in events.by_ref() {
+    /// Reads the events of one document.
+    fn build<'a>(
+        mut self,
+        events: impl Iterator<Item = Result<(Event<'a>, Span), ScanError>>,
+    ) -> Result<Document, String> {
+        for event in events {
             let (event, span) = event.map_err(|error| describe(&error))?;
             let line = span.start.line();
             match event {
@@ -124,13 +147,6 @@ impl Builder {
                 }
                 _ => {}
             }
-        }
-        let mut rest = events.map_while(Result::ok);
-        if let Some((_, span)) = rest.find(|(event, _)| matches!(event, Event::MappingStart(..))) {
-            let line = span.start.line();
-            self.document
-                .ignored
-                .push(format!("line {line}: only the first document is read"));
         }
         Ok(self.document)
     }

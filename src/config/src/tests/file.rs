@@ -142,7 +142,22 @@ fn a_bootstrap_setting_in_a_wrong_place_is_found() {
         ),
         ("initial_cluster: a=b", "initial_cluster must be initial-cluster"),
         ("ETCD_DISCOVERY_SRV: a", "ETCD_DISCOVERY_SRV must be discovery-srv"),
-        ("etcd: {discovery: u}", "etcd.discovery must be discovery"),
+        ("etcd: {discovery: 'http://a'}", "etcd.discovery must be discovery"),
+        ("discovery-url: 'http://a'", "discovery-url must be discovery"),
+        (
+            "discovery-config: {srv: a}",
+            "discovery-config.srv must be discovery-srv",
+        ),
+        (
+            "args: [{initial-cluster: a=b}]",
+            "args.[].initial-cluster must be initial-cluster",
+        ),
+        (
+            "name: a\n---\n---\ninitial-cluster: a=b",
+            "initial-cluster must come before the line \"---\", because only the first document is read",
+        ),
+        ("initial-cluster-token: t\n---\ninitial-cluster-token: u", ""),
+        ("metadata: {discovery: static}", ""),
         ("initialCluster: a=b", "initialCluster must be initial-cluster"),
         ("inital-cluster: a=b", "inital-cluster must be initial-cluster"),
         ("initial: {cluster: a=b}", "initial.cluster must be initial-cluster"),
