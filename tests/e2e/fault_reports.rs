@@ -84,6 +84,16 @@ fn figures_without_a_quorum_are_those_of_etcd() {
 }
 
 #[test]
+fn a_founder_that_waits_alone_calls_nobody_removed() {
+    let (mut config, _dir) = crate::support::config();
+    let absent = quorate_kit::ports::free();
+    config.initial_cluster = format!("{}={},absent=http://127.0.0.1:{absent}", config.name, config.peer_url());
+    let node = Node::launch(config);
+    crate::auto::wait_for_log(&node, "): this member");
+    assert!(!node.log().contains("removed member"), "{}", node.log());
+}
+
+#[test]
 fn the_log_says_that_the_quorum_is_lost_and_back() {
     let _permit = concurrency::shared();
     let mut cluster = members(&binary());

@@ -187,7 +187,13 @@ impl Shared {
                 }
                 (Some(_), took) => format!("responds after {} ms", took.unwrap_or_default().as_millis()),
             };
-            format!("{} ({id:x}): {state}", name.unwrap_or("removed member"))
+            // The store has no members until the cluster has applied its first entries.
+            let unknown = if members.is_empty() {
+                "founder"
+            } else {
+                "removed member"
+            };
+            format!("{} ({id:x}): {state}", name.unwrap_or(unknown))
         });
         states.collect::<Vec<_>>().join(", ")
     }
