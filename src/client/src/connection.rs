@@ -16,7 +16,7 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use quorate_runtime::error_chain::with_causes;
-use quorate_runtime::tls::{Alpn, ClientTls};
+use quorate_runtime::tls::{Alpn, ClientTls, Expiry};
 use quorate_types::Url;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
@@ -102,12 +102,12 @@ async fn socket_or_tunnel(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn 
     )
 }
 
-/// The certificate that the server at `url` shows, in DER. `None` if there is no connection or no certificate.
-pub async fn server_certificate(url: &Url, tls: &Arc<ClientTls>) -> Option<Vec<u8>> {
+/// When the certificate of the server at `url` or one of its issuers ends. `None` if there is no connection.
+pub async fn server_expiry(url: &Url, tls: &Arc<ClientTls>) -> Option<Expiry> {
     let stream = socket_or_tunnel(url, None).await.ok()?;
     let stream = tls.connect(&url.host, Alpn::None, stream).await.ok()?;
     let (_, session) = stream.get_ref();
-    Some(session.peer_certificates()?.first()?.to_vec())
+    tls.expiry_of(session.peer_certificates()?)
 }
 
 /// Dropping it reports the end of the connection.

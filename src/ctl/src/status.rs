@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use futures_util::future::try_join_all;
-use quorate_client::{Client, ClientTls, Code, endpoint, server_certificate};
+use quorate_client::{Client, ClientTls, Code, endpoint, server_expiry};
 use quorate_pki::text::printable_lines;
+use quorate_runtime::tls::Expiry;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::inspectpb::{Bottleneck, MemberStatus, OverviewRequest};
 use serde_json::json;
@@ -75,7 +76,7 @@ impl MemberReport {
         self.warnings.clone_from(&status.warnings);
         let own_secs = (status.certificate_expiry != 0).then(|| status.certificate_expiry - now);
         self.certificate_secs = own_secs.into_iter().chain(self.certificate_secs).min();
-        self.is_renewal_overdue = status.certificate_renewal_due != 0 && status.certificate_renewal_due < now;
+        self.is_renewal_overdue |= status.certificate_renewal_due != 0 && status.certificate_renewal_due < now;
     }
 }
 
@@ -160,13 +161,15 @@ impl Arguments {
         }
         let client: Client = self.global.client_for(vec![url.clone()])?;
         let status = client.within(MEMBER_TIMEOUT).send(StatusRequest {}).await;
+        let expiry = self.expiry(&url).await;
+        let now = jiff::Timestamp::now().as_second();
         Ok(MemberReport {
             quorate_version: match status {
                 Ok(_) => self.quorate_version(&url).await,
                 Err(_) => None,
             },
-            certificate_secs: self.certificate_secs(&url).await,
-            is_renewal_overdue: false,
+            certificate_secs: expiry.as_ref().map(|expiry| expiry.not_after - now),
+            is_renewal_overdue: expiry.is_some_and(|expiry| expiry.renewal_due < now),
             warnings: Vec::new(),
             audit_error: None,
             member,
@@ -190,8 +193,8 @@ impl Arguments {
         report["version"].as_str().map(str::to_owned)
     }
 
-    /// How long the certificate at `url` is valid.
-    async fn certificate_secs(&self, url: &str) -> Option<i64> {
+    /// It includes the CA that only this client has, because a member need not know who has issued its certificate.
+    async fn expiry(&self, url: &str) -> Option<Expiry> {
         let url = endpoint::parse(url, true).ok()?;
         if !url.is_tls() {
             return None;
@@ -200,12 +203,9 @@ impl Arguments {
             Some(tls) => tls,
             None => ClientTls::load(Default::default()).map(std::sync::Arc::new).ok()?,
         };
-        let found = tokio::time::timeout(MEMBER_TIMEOUT, server_certificate(&url, &tls))
+        tokio::time::timeout(MEMBER_TIMEOUT, server_expiry(&url, &tls))
             .await
-            .ok()??;
-        let (_, certificate) = x509_parser::parse_x509_certificate(&found).ok()?;
-        let end = certificate.validity().not_after.timestamp();
-        Some(end - jiff::Timestamp::now().as_second())
+            .ok()?
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_kit::tls::Material;
+use quorate_kit::tls::{Link, Material};
 use quorate_kit::{Config, Node};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
@@ -66,4 +66,25 @@ fn a_ca_that_ends_before_its_certificates_needs_attention() {
             crate::auto::wait_for_log(&node, "the CA");
         }
     }
+}
+
+#[test]
+fn a_ca_that_only_the_client_knows_needs_attention() {
+    let dir = TestDir::new();
+    let own = Material::with_chain(&dir.path().join("server"), Some(Link::Root));
+    let clients = Material::create(&dir.path().join("clients"));
+    let mut config = Config::new(binary(), dir.path());
+    config.tls = Some(Material {
+        server: own.server,
+        ..clients.clone()
+    });
+    let node = Node::start(config);
+    let (done, printed) = call(&[
+        "status",
+        &format!("--endpoints={}", node.config.client_url()),
+        &format!("--cacert={}", own.ca.display()),
+        &format!("--cert={}", clients.client.cert.display()),
+        &format!("--key={}", clients.client.key.display()),
+    ]);
+    assert!(!done && printed.contains("23 hours"), "{printed}");
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -39,6 +39,14 @@ pub struct Pair {
     pub key: PathBuf,
 }
 
+/// A certificate of a server's chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Root,
+    Intermediate,
+    Leaf,
+}
+
 impl Material {
     pub fn create(dir: &Path) -> Self {
         std::fs::create_dir_all(dir).unwrap();
@@ -52,6 +60,31 @@ impl Material {
             client: ours.issue(dir, "client", ExtendedKeyUsagePurpose::ClientAuth),
             stranger: other.issue(dir, "stranger", ExtendedKeyUsagePurpose::ClientAuth),
         }
+    }
+
+    /// Like [`Self::create`], and the server's certificate comes from an intermediate. `ending` has one day of a year left.
+    pub fn with_chain(dir: &Path, ending: Option<Link>) -> Self {
+        const DAY: Duration = Duration::from_secs(86_400);
+        let with_validity = |mut params: CertificateParams, link| {
+            // The authorities of all chains have the same names.
+            params.use_authority_key_identifier_extension = true;
+            if ending == Some(link) {
+                params.not_before = (SystemTime::now() - 364 * DAY).into();
+                params.not_after = (SystemTime::now() + DAY).into();
+            }
+            params
+        };
+        let mut material = Self::create(dir);
+        let root = Authority::with(with_validity(Authority::params("root"), Link::Root), None);
+        let intermediate = with_validity(Authority::params("intermediate"), Link::Intermediate);
+        let intermediate = Authority::with(intermediate, Some(&root));
+        let leaf = with_validity(leaf_params("server", ExtendedKeyUsagePurpose::ServerAuth), Link::Leaf);
+        material.server = intermediate.sign(dir, "server", &leaf);
+        material.client = root.issue(dir, "client", ExtendedKeyUsagePurpose::ClientAuth);
+        let chain = std::fs::read_to_string(&material.server.cert).unwrap() + &intermediate.pem;
+        std::fs::write(&material.server.cert, chain).unwrap();
+        std::fs::write(&material.ca, root.pem).unwrap();
+        material
     }
 
     pub fn client_files(&self) -> ClientFiles {
@@ -138,29 +171,35 @@ struct Authority {
 
 impl Authority {
     fn new(name: &str) -> Self {
+        Self::with(Self::params(name), None)
+    }
+
+    fn params(name: &str) -> CertificateParams {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params
+    }
+
+    /// Without a parent it signs itself.
+    fn with(params: CertificateParams, parent: Option<&Self>) -> Self {
         let key = KeyPair::generate().unwrap();
-        let pem = params.self_signed(&key).unwrap().pem();
+        let cert = match parent {
+            Some(parent) => params.signed_by(&key, &parent.issuer),
+            None => params.self_signed(&key),
+        };
         Self {
             issuer: Issuer::new(params, key),
-            pem,
+            pem: cert.unwrap().pem(),
         }
     }
 
     fn issue(&self, dir: &Path, name: &str, usage: ExtendedKeyUsagePurpose) -> Pair {
-        let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // etcd's HTTP gateway connects to its own gRPC port with the server certificate, so that one needs both usages.
-        params.extended_key_usages = match usage {
-            ExtendedKeyUsagePurpose::ServerAuth => {
-                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
-            }
-            other => vec![other],
-        };
+        self.sign(dir, name, &leaf_params(name, usage))
+    }
+
+    fn sign(&self, dir: &Path, name: &str, params: &CertificateParams) -> Pair {
         let key = KeyPair::generate().unwrap();
         let cert = params.signed_by(&key, &self.issuer).unwrap();
         let pair = Pair {
@@ -171,4 +210,18 @@ impl Authority {
         std::fs::write(&pair.key, key.serialize_pem()).unwrap();
         pair
     }
+}
+
+fn leaf_params(name: &str, usage: ExtendedKeyUsagePurpose) -> CertificateParams {
+    let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    // etcd's HTTP gateway connects to its own gRPC port with the server certificate, so that one needs both usages.
+    params.extended_key_usages = match usage {
+        ExtendedKeyUsagePurpose::ServerAuth => {
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+        }
+        other => vec![other],
+    };
+    params
 }

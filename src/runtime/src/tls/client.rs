@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, SupportedProtocolVersion};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
@@ -18,7 +18,8 @@ use tracing::{info, warn};
 use super::certificate::{Certificate, Validity};
 use super::chain::TrustStore;
 use super::credentials::Credentials;
-use super::reload::{FileBacked, HasValidity, ReloadStatus, Reloadable};
+use super::expiry::{self, Expiry};
+use super::reload::{self, FileBacked, HasValidity, ReloadStatus, Reloadable};
 use super::suites::{self, TlsVersion};
 use super::unverified::AnyServer;
 use super::verify::{Rules, Verifier};
@@ -160,6 +161,13 @@ impl ClientTls {
     /// The settings of connections for HTTP/2, as the files were read last.
     pub fn for_http2(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.followed.current().h2)
+    }
+
+    /// When this client stops accepting a server that has presented `chain`.
+    pub fn expiry_of(&self, chain: &[CertificateDer<'_>]) -> Option<Expiry> {
+        let parsed = chain.iter().map_while(|bytes| Certificate::parse(bytes).ok());
+        let parsed = Vec::from_iter(parsed.map(|(certificate, _)| certificate));
+        expiry::earliest(&parsed, self.followed.current().trusted(), reload::now())
     }
 
     /// Performs the TLS handshake over `io` with a server that must be `host`. The caller sets the deadline.

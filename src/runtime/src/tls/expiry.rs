@@ -6,8 +6,8 @@
 //! * each authority of the CA file at which a verified chain has ended since it was first loaded;
 //! * the last one of the CA file to expire, because nobody is accepted after that.
 //!
-//! Of several certificates for one authority the latest counts, because one valid chain is enough. An authority that
-//! nobody uses does not count, because bundles keep old ones.
+//! Of several certificates for one authority the latest that follows without a gap counts, because one valid chain is
+//! enough. An authority that nobody uses does not count, because bundles keep old ones.
 
 use super::certificate::{Certificate, Validity};
 use super::chain::TrustStore;
@@ -30,17 +30,34 @@ pub struct Expiry {
     pub subject_not_after: i64,
 }
 
-/// `chain` begins with our own certificate.
-pub(super) fn earliest(chain: &[Certificate], trusted: Option<&TrustStore>) -> Option<Expiry> {
-    let (own, sent) = chain.split_first()?;
+/// The issuers of our own certificate, and the last authority of the CA file. `chain` begins with our own certificate.
+pub(super) fn required_authorities<'a>(
+    chain: &'a [Certificate],
+    trusted: Option<&'a TrustStore>,
+    now: i64,
+) -> Vec<&'a Certificate> {
+    let Some((own, sent)) = chain.split_first() else {
+        return Vec::new();
+    };
     let anchors = Vec::from_iter(trusted.into_iter().flat_map(TrustStore::certificates));
-    let used = trusted.into_iter().flat_map(TrustStore::used);
-    let mut authorities = issuers(own, sent, &anchors);
-    authorities.extend(latest(anchors.iter().copied()));
-    authorities.extend(used.filter_map(|used| {
-        let renewals = anchors.iter().copied();
-        latest(renewals.filter(|other| other.subject == used.subject && other.key == used.key))
-    }));
+    let mut authorities = issuers(own, sent, &anchors, now);
+    authorities.extend(latest(anchors.iter().copied(), now));
+    authorities
+}
+
+/// The authorities that have vouched for a client or a peer, or their renewals.
+fn used_authorities(trusted: &TrustStore, now: i64) -> impl Iterator<Item = &Certificate> {
+    trusted.used().filter_map(move |used| {
+        let is_same = |other: &&Certificate| other.subject == used.subject && other.key == used.key;
+        latest(trusted.certificates().filter(is_same), now)
+    })
+}
+
+/// `chain` begins with our own certificate.
+pub(super) fn earliest(chain: &[Certificate], trusted: Option<&TrustStore>, now: i64) -> Option<Expiry> {
+    let own = chain.first()?;
+    let mut authorities = required_authorities(chain, trusted, now);
+    authorities.extend(trusted.into_iter().flat_map(|trusted| used_authorities(trusted, now)));
 
     let own_margin = own_margin(own.validity);
     let mut first = (own.validity.not_after - own_margin, own);
@@ -86,7 +103,12 @@ fn lifetime(validity: Validity) -> i64 {
 }
 
 /// The issuers of `own`, up to a trusted or self-signed one, or as far as we have them.
-fn issuers<'a>(own: &'a Certificate, sent: &'a [Certificate], anchors: &[&'a Certificate]) -> Vec<&'a Certificate> {
+fn issuers<'a>(
+    own: &'a Certificate,
+    sent: &'a [Certificate],
+    anchors: &[&'a Certificate],
+    now: i64,
+) -> Vec<&'a Certificate> {
     let mut found = Vec::new();
     let mut last = own;
     while found.len() < ISSUERS_MAX && last.subject != last.issuer {
@@ -94,18 +116,19 @@ fn issuers<'a>(own: &'a Certificate, sent: &'a [Certificate], anchors: &[&'a Cer
             let key_ids = issuer.key_id.as_ref().zip(last.issuer_key_id.as_ref());
             issuer.subject == last.issuer && key_ids.is_none_or(|(own, wanted)| own == wanted)
         };
-        let anchor = latest(anchors.iter().copied().filter(may_have_issued));
+        let anchor = latest(anchors.iter().copied().filter(may_have_issued), now);
         // Clients may lack our CA file, so what we send counts as well.
         let intermediate = latest(
             sent.iter()
                 .filter(may_have_issued)
                 .filter(|sent| sent.subject != sent.issuer),
+            now,
         );
         found.extend(anchor.into_iter().chain(intermediate));
         match (anchor, intermediate) {
             (None, Some(intermediate)) => last = intermediate,
             (None, None) => {
-                found.extend(latest(sent.iter().filter(may_have_issued)));
+                found.extend(latest(sent.iter().filter(may_have_issued), now));
                 break;
             }
             (Some(_), _) => break,
@@ -114,8 +137,16 @@ fn issuers<'a>(own: &'a Certificate, sent: &'a [Certificate], anchors: &[&'a Cer
     found
 }
 
-fn latest<'a>(certificates: impl Iterator<Item = &'a Certificate>) -> Option<&'a Certificate> {
-    certificates.max_by_key(|certificate| certificate.validity.not_after)
+/// Of certificates that can replace each other, the last one that takes over without a gap from now on.
+fn latest<'a>(certificates: impl Iterator<Item = &'a Certificate>, now: i64) -> Option<&'a Certificate> {
+    let mut all = Vec::from_iter(certificates);
+    all.sort_by_key(|certificate| certificate.validity.not_before);
+    all.into_iter().reduce(|last, next| {
+        let covered_until = last.validity.not_after.max(now);
+        let takes_over =
+            next.validity.not_before <= covered_until && next.validity.not_after >= last.validity.not_after;
+        if takes_over { next } else { last }
+    })
 }
 
 #[cfg(test)]

@@ -120,26 +120,46 @@ impl<T: HasValidity> FileBacked<T> {
         self.current.store(Arc::new(built));
     }
 
-    /// Refuses a certificate that is expired or not yet valid if the current one is valid.
+    /// Refuses a certificate or an authority that is expired or not yet valid, if the current ones are valid.
     fn check_time(&self, built: &T) -> Result<(), Error> {
-        let now = UnixTime::now().as_secs().cast_signed();
-        let is_good = |validity: Validity| validity.check(now).is_ok();
-        match built.validity().map(|validity| validity.check(now)) {
-            Some(Err(refusal)) if self.current().validity().is_some_and(is_good) => Err(Error::OutsideValidity {
+        let now = now();
+        let own = |files: &T| {
+            let refusal = files.validity()?.check(now).err()?;
+            Some(refusal.to_string())
+        };
+        let authority = |files: &T| {
+            let authorities = expiry::required_authorities(files.chain(), files.trusted(), now);
+            authorities.iter().find_map(|authority| {
+                let refusal = authority.validity.check(now).err()?;
+                Some(format!("its authority {authority}: {refusal}"))
+            })
+        };
+        let current = self.current();
+        let why = match (own(&current), authority(&current)) {
+            (Some(_), _) => None,
+            (None, Some(_)) => own(built),
+            (None, None) => own(built).or_else(|| authority(built)),
+        };
+        match why {
+            Some(why) => Err(Error::OutsideValidity {
                 cert: self.files.first().cloned().unwrap_or_default(),
-                why: refusal.to_string(),
+                why,
             }),
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
     pub(super) fn reload_status(&self) -> ReloadStatus {
         let current = self.current();
         ReloadStatus {
-            expiry: expiry::earliest(current.chain(), current.trusted()),
+            expiry: expiry::earliest(current.chain(), current.trusted(), now()),
             refused: self.check.lock().refused,
         }
     }
+}
+
+pub(super) fn now() -> i64 {
+    UnixTime::now().as_secs().cast_signed()
 }
 
 /// File metadata that differs when the content does, so that a check need not read the file.
@@ -165,3 +185,6 @@ fn stamps(files: &[PathBuf]) -> Vec<Option<FileStamp>> {
     };
     files.iter().map(stamp).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -42,7 +42,7 @@ fn store(anchors: &[&Made]) -> TrustStore {
 /// The subject, the end and the margin.
 fn found(chain: &[&Made], trusted: &TrustStore) -> (String, i64, i64) {
     let chain = Vec::from_iter(chain.iter().map(|made| Certificate::parse(&made.der).unwrap().0));
-    let expiry = earliest(&chain, Some(trusted)).unwrap();
+    let expiry = earliest(&chain, Some(trusted), 1).unwrap();
     let subject = expiry.subject.trim_matches('"').to_owned();
     (subject, expiry.not_after, expiry.not_after - expiry.renewal_due)
 }
@@ -78,6 +78,22 @@ fn a_renewed_authority_replaces_its_old_certificate() {
     let renewed = make_with(same_key, "root", 3650 * DAY_SECS, None);
     let leaf = make("leaf", 365 * DAY_SECS, Some(&old));
     assert_eq!(found(&[&leaf], &store(&[&old, &renewed])).0, "leaf");
+}
+
+#[test]
+fn a_renewal_that_begins_after_a_gap_replaces_nothing() {
+    let old = make("root", DAY_SECS, None);
+    let leaf = make("leaf", 365 * DAY_SECS, Some(&old));
+    for (first_day, subject) in [(2, "leaf"), (3, "root")] {
+        let mut params = old.params.clone();
+        params.not_before = rcgen::date_time_ymd(1970, 1, first_day);
+        params.not_after = rcgen::date_time_ymd(1980, 1, 1);
+        let mut trusted = store(&[&old]);
+        trusted
+            .add(params.self_signed(&old.key).unwrap().der().clone())
+            .unwrap();
+        assert_eq!(found(&[&leaf], &trusted).0, subject);
+    }
 }
 
 #[test]
