@@ -1,12 +1,15 @@
-//! The dashboard's [`panels`] and the [`alerts`], in a real Prometheus.
+//! The dashboard's [`panels`] and the [`alerts`], also for all [`refusals`] and each [`expiry`], in a real Prometheus.
 //!
 //! Each member is scraped twice: with plain labels, and with those of Kubernetes. Another cluster is in the same
 //! Prometheus, and with Kubernetes' labels in the same job and namespace. Nothing may mix the two up.
 
 mod alerts;
+mod expiry;
 mod panels;
+mod refusals;
 
 use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorate_kit::background::handle;
@@ -60,6 +63,24 @@ impl Labels {
             Self::Kubernetes => format!("kv-{member} {address}"),
         };
         members.iter().enumerate().map(legend).collect()
+    }
+}
+
+/// A process of `quoratectl`. Dropping it kills it.
+struct Tool(Child);
+
+impl Tool {
+    fn spawn(arguments: &[&str]) -> Self {
+        let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
+        command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
+        Self(command.spawn().unwrap())
+    }
+}
+
+impl Drop for Tool {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

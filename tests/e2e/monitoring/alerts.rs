@@ -1,7 +1,7 @@
 //! Each alert fires for a real fault, and none for a healthy cluster.
 //!
 //! The rules are those that users get, with minutes shortened to seconds. `tests/chart/alerts.tsv` has cases with the
-//! real durations, and the faults that are not provoked here.
+//! real durations. The step `alerts` of `tests/k8s` provokes the alerts of the controller.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_kit::background::handle;
-use quorate_kit::prometheus::{Expected, Prometheus, Rates, now};
+use quorate_kit::prometheus::{Expected, Prometheus, Rates, now, shortened};
 use quorate_kit::rpc::Bidi;
 use quorate_kit::tls::Material;
 use quorate_kit::{Cluster, Node, Rpc, requires};
@@ -25,8 +25,6 @@ const PLAIN: &str = include_str!("../../../deploy/quorate.rules.yml");
 const BACKUP: &str = include_str!("../../../deploy/backup.rules.yml");
 const MANIFESTS: &str = include_str!("../../../deploy/monitoring/monitoring.yaml");
 
-/// What a minute of a window or an offset becomes. The shortest window then has several scrapes.
-const WINDOW_MINUTE: Duration = Duration::from_millis(1500);
 /// What a minute of `for` becomes in a test that waits for alerts.
 const HASTY_MINUTE: Duration = Duration::from_millis(200);
 /// What it becomes in a test of silence. An election or a restart on a busy machine must fit in.
@@ -41,38 +39,15 @@ fn rules(for_minute: Duration) -> Vec<Value> {
     [shortened(&plain, for_minute), shortened(chart, for_minute)].concat()
 }
 
+/// For a test that waits for alerts.
+pub fn hasty_rules() -> Vec<Value> {
+    rules(HASTY_MINUTE)
+}
+
 /// These rules also have ages in seconds, which become three seconds.
 pub fn backup_rules() -> Vec<Value> {
     let text = BACKUP.replace("> 300\n", "> 3\n").replace("> 60\n", "> 3\n");
     shortened(&serde_saphyr::from_str(&text).unwrap(), HASTY_MINUTE)
-}
-
-fn shortened(file: &Value, for_minute: Duration) -> Vec<Value> {
-    let mut groups = file["groups"].as_array().unwrap().clone();
-    for rule in groups
-        .iter_mut()
-        .flat_map(|group| group["rules"].as_array_mut().unwrap())
-    {
-        for (field, minute) in [("expr", WINDOW_MINUTE), ("for", for_minute)] {
-            if let Some(Value::String(text)) = rule.get_mut(field) {
-                *text = scale_minutes(text, minute);
-            }
-        }
-    }
-    groups
-}
-
-/// Replaces each word such as `5m`.
-fn scale_minutes(text: &str, minute: Duration) -> String {
-    let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
-    let parts = text.split_inclusive(is_separator).map(|part| {
-        let word = part.trim_end_matches(is_separator);
-        match word.strip_suffix('m').and_then(|count| count.parse::<u32>().ok()) {
-            Some(count) => format!("{}ms{}", (minute * count).as_millis(), &part[word.len()..]),
-            None => part.to_owned(),
-        }
-    });
-    parts.collect()
 }
 
 /// The pending and firing alerts.
@@ -118,7 +93,7 @@ pub fn wait_until_firing(server: &Prometheus, name: &str, jobs: &[&str]) {
 
 /// Repeats `fault` until the alert fires for both sets of labels.
 #[track_caller]
-fn provoke(server: &Prometheus, name: &str, mut fault: impl FnMut()) {
+pub fn provoke(server: &Prometheus, name: &str, mut fault: impl FnMut()) {
     server.wait_for(name, || {
         fault();
         check_firing(server, name, &Labels::BOTH.map(Labels::job))
@@ -214,7 +189,7 @@ fn no_alert_fires_while_idle_under_a_light_load_or_in_a_rolling_restart() {
     });
     server.moment();
     wait_for_silence(&server, justified);
-    let mut fired = server.query(r#"max_over_time(ALERTS{alertstate="firing"}[1h])"#, now());
+    let mut fired = server.fired("");
     fired.retain(|alert| !justified.contains(&alert.label("alertname")));
     assert!(fired.is_empty(), "{fired:?}");
 }
@@ -226,7 +201,7 @@ fn faults_of_a_cluster_fire_their_alerts() {
     let mut cluster = Cluster::of(&binary()).members(3).with_links().election_ms(2000).start();
     let mut all = targets(&addresses(&cluster));
     all.extend(other_targets(&other.node));
-    let server = Prometheus::start(&all, &rules(HASTY_MINUTE));
+    let server = Prometheus::start(&all, &hasty_rules());
     server.moment();
     provoke(&server, "QuorateLeaderChanges", || move_leader(&mut cluster));
 
@@ -271,7 +246,7 @@ fn faults_of_a_member_fire_their_alerts() {
             .flag("--audit-log-output=/dev/full")
     });
     let members = [slow.address(), small.node.address(), full.node.address()];
-    let server = Prometheus::start(&targets(&members), &rules(HASTY_MINUTE));
+    let server = Prometheus::start(&targets(&members), &hasty_rules());
     slow.wait_ready();
     let since = server.moment();
 
@@ -325,7 +300,7 @@ fn a_history_that_nothing_compacts_is_announced_before_it_stops_its_tenant() {
     requires!(program("prometheus"));
     let flags = ["--quota-backend-bytes=32Mi", "--prefix-quotas=/shop/=1Mi"];
     let test = support::start_with(|config| flags.iter().fold(config, |config, flag| config.flag(flag)));
-    let server = Prometheus::start(&targets(&[test.node.address()]), &rules(HASTY_MINUTE));
+    let server = Prometheus::start(&targets(&[test.node.address()]), &hasty_rules());
     let rpc = test.node.rpc();
     let rewrite = || put(&rpc, "/shop/state", 500_000);
     (0..20).for_each(|_| drop(rewrite().unwrap()));
@@ -339,7 +314,7 @@ fn a_history_that_nothing_compacts_is_announced_before_it_stops_its_tenant() {
         .text();
     assert!(report.contains("set --auto-compaction-retention"), "{report}");
 
-    let without_pods = Prometheus::start(&[Labels::Plain.target(0, test.node.address())], &rules(HASTY_MINUTE));
+    let without_pods = Prometheus::start(&[Labels::Plain.target(0, test.node.address())], &hasty_rules());
     wait_until_firing(&without_pods, "QuorateMembersAbsent", &[""]);
 }
 

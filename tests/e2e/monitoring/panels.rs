@@ -5,7 +5,6 @@ mod load;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorate_kit::background::handle;
@@ -13,7 +12,7 @@ use quorate_kit::prometheus::{Expected, Prometheus, Rates, Target, now};
 use quorate_kit::{Cluster, Node, ports, requires};
 use quorate_types::proto::etcdserverpb::StatusResponse;
 
-use super::{Labels, addresses, give_up_on_put, move_leader, other_targets, put, status, targets, used_share};
+use super::{Labels, Tool, addresses, give_up_on_put, move_leader, other_targets, put, status, targets, used_share};
 use crate::support::{self, binary};
 use load::Load;
 
@@ -341,24 +340,6 @@ fn stop_all(server: &Prometheus, cluster: &mut Cluster) {
         Labels::Plain.dashboard().choices(server, "job", now()),
         BTreeSet::from(jobs)
     );
-}
-
-/// A process of `quoratectl`. Dropping it kills it.
-struct Tool(Child);
-
-impl Tool {
-    fn spawn(arguments: &[&str]) -> Self {
-        let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
-        command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
-        Self(command.spawn().unwrap())
-    }
-}
-
-impl Drop for Tool {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 #[test]

@@ -3,10 +3,12 @@
 //! A scrape may time out on a busy machine. So a test either waits for a result, or queries at a [`Prometheus::moment`].
 
 mod dashboard;
+mod rules;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,6 +18,7 @@ use tempfile::TempDir;
 use crate::{http, ports, reaper, tools};
 
 pub use dashboard::{Dashboard, Expected, Rates};
+pub use rules::shortened;
 
 /// Prometheus takes five to ten seconds to find its targets.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -73,19 +76,27 @@ pub struct Prometheus {
 impl Prometheus {
     /// Starts a server with these groups of rules. The test must begin with `requires!(program("prometheus"))`.
     pub fn start(targets: &[Target], groups: &[Value]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
         let discovered = |target: &Target| json!({ "targets": [target.address.to_string()], "labels": target.labels });
         let discovered: Vec<_> = targets.iter().map(discovered).collect();
+        let job = json!({ "job_name": "all", "honor_labels": true, "static_configs": discovered });
+        let mut server = Self::with_jobs(&tools::required(tools::program("prometheus")), &[job], groups);
+        server.targets = targets.len();
+        server
+    }
+
+    /// Starts `program` with these scrape configurations. Such a server has no [`Self::moment`].
+    pub fn with_jobs(program: &Path, jobs: &[Value], groups: &[Value]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let config = json!({
             "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
             "rule_files": ["rules.json"],
-            "scrape_configs": [{ "job_name": "all", "honor_labels": true, "static_configs": discovered }],
+            "scrape_configs": jobs,
         });
         for (file, content) in [("config.json", config), ("rules.json", json!({ "groups": groups }))] {
             std::fs::write(dir.path().join(file), content.to_string()).unwrap();
         }
         let address = SocketAddr::from(([127, 0, 0, 1], ports::free()));
-        let child = Command::new(tools::required(tools::program("prometheus")))
+        let child = Command::new(program)
             .args(["--config.file=config.json", "--storage.tsdb.path=data"])
             .arg(format!("--web.listen-address={address}"))
             .current_dir(&dir)
@@ -96,7 +107,7 @@ impl Prometheus {
         let server = Self {
             child,
             address,
-            targets: targets.len(),
+            targets: 0,
             dir,
         };
         server.wait_for("Prometheus to start", || match http::get(address, "/-/ready") {
@@ -137,6 +148,12 @@ impl Prometheus {
         };
         let data = data(&response, expression);
         data["result"].as_array().unwrap().iter().map(sample).collect()
+    }
+
+    /// The alerts with these labels that have fired at any time. `labels` is a selector such as `alertname="A"`.
+    pub fn fired(&self, labels: &str) -> Vec<Sample> {
+        let alerts = format!(r#"max_over_time(ALERTS{{alertstate="firing",{labels}}}[1h])"#);
+        self.query(&alerts, now())
     }
 
     /// Returns a time at which the last scrape of each target has begun after this call, and has succeeded. Queries at
