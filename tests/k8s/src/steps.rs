@@ -2,6 +2,7 @@
 //! alone.
 
 mod access;
+mod alerts;
 mod apiserver;
 mod backup;
 mod backup_health;
@@ -21,6 +22,7 @@ mod logins;
 mod member_loss;
 mod nodes;
 mod placement;
+mod previous;
 mod priorities;
 mod pruning;
 mod recovery;
@@ -96,7 +98,7 @@ const STEPS: &[Step] = &[
     step("stale", "the backup is newer than the survivor", false, interruptions::stale_survivor),
     step("new-key", "a continuous backup gets a new key, and loses its base", false, backup_health::rotated_key),
     step("backup-node", "the node of a continuous backup has a power failure", false, backup_health::lost_node),
-    step("outage", "a continuous backup outlives an outage of its cluster", false, backup_health::outage),
+    step("outage", "a continuous backup outlives an outage and a hibernation of its cluster", false, backup_health::outage),
     step("quota", "a namespace with a ResourceQuota and a LimitRange", false, placement::quota),
     step("local", "a backup on a local volume, and a scale-down during a restore", false, placement::local_volume),
     step("password", "root's password changes, and restored data require logins", false, access::password),
@@ -105,6 +107,7 @@ const STEPS: &[Step] = &[
     step("drill", "restores, recoveries and accidents in a seeded order, under a checked client", false, drill::drill),
     step("logins", "each client mode, with a declared user", false, logins::logins),
     step("leaked", "the README's user, whose Secret is revoked and then loses its owner", false, logins::leaked),
+    step("alerts", "a stalled backup, pending pods and more fire their alerts in Prometheus", false, alerts::alerts),
     step("console", "kubectl quorate console", false, console::console),
     step("rotate", "the CAs of both forms are rotated under load", false, upkeep::rotate),
     step("cert-manager", "cert-manager issues and renews the certificates of both forms", false, certificates::cert_manager),
@@ -119,7 +122,8 @@ const STEPS: &[Step] = &[
     step("many", "the controller's memory with 100 clusters", false, upkeep::many),
     step("restore", "all volumes are lost, and a snapshot is restored by hand", false, recovery::restore),
     step("limited", "a controller that can't see nodes replaces a crashing pod", false, custom_resource::limited),
-    step("previous", "controller and chart of the previous release are upgraded in place", false, lifecycle::previous),
+    step("previous", "controller and chart of the previous release are upgraded without a failed request", false, previous::chart),
+    step("previous-object", "so is a QuorateCluster with a user and a backup", false, previous::object),
     step("previous-tasks", "the controller is upgraded during a restore and a recovery", false, interruptions::previous_tasks),
     step("readme", "the first commands of the charts' pages and notes, as written", false, docs::readme),
     step("plain", "the plain manifests, as their page says", false, docs::plain),

@@ -193,12 +193,14 @@ impl Release {
 
     /// Starts clients that use the Secret as applications do. All their responses are recorded.
     pub fn load(&self) -> Running {
+        // A member without power does not even refuse requests. Clients then soon try another one.
+        self.load_with_timeout(Duration::from_secs(1))
+    }
+
+    pub fn load_with_timeout(&self, timeout: Duration) -> Running {
         let (endpoints, _) = wait_for("the Secret for applications", TIMEOUT, || self.endpoints());
         let load = Load::at(endpoints, &self.dir).clients(8).watchers(1).retrying();
-        // A member without power does not even refuse requests. Clients then soon try another one.
-        load.thinking(Duration::from_millis(20))
-            .timeout(Duration::from_secs(1))
-            .start()
+        load.thinking(Duration::from_millis(20)).timeout(timeout).start()
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::backup::{back_up_continuously, remove_base_data, wait_backed_up, with_secret, with_store};
+use super::nodes::Cordon;
 use crate::kubectl::wait_for;
 use crate::release::TIMEOUT;
 use crate::servers::{Server, s3_credentials};
@@ -75,13 +76,21 @@ pub fn outage(settings: &Settings) -> String {
     let _s3 = Server::s3(settings);
     let release = with_secret(settings, "outage", &json!({ "replicas": 1 }));
     back_up_continuously(&release);
-    release.set_replicas(0);
+    let cordon = Cordon::all();
+    release.kubectl(&["delete", "pod", "kv-0"]);
     release.wait_reason("quoratebackup/kv", "Retrying");
     let shown = release.wait_reason("quoratebackup/kv", "BackupFailed").to_string();
     assert!(shown.contains("kv-client"), "{shown}");
-    release.set_replicas(1);
+    drop(cordon);
     release.put("state", "back");
     let began = Instant::now();
     wait_backed_up(&release);
-    format!("resumed {} s after the cluster", began.elapsed().as_secs())
+    let resumed = began.elapsed();
+
+    release.set_replicas(0);
+    release.wait_reason("quoratebackup/kv", "Hibernates");
+    release.set_replicas(1);
+    release.put("state", "awake");
+    wait_backed_up(&release);
+    format!("resumed {} s after the cluster", resumed.as_secs())
 }

@@ -6,7 +6,6 @@ use quorate_kit::load::Endpoint;
 use quorate_kit::tls::{ClientFiles, Material};
 use quorate_kit::{Client, background};
 
-use crate::controller::{self, Replaced};
 use crate::kubectl::{attempt, wait_for};
 use crate::release::{NAME, Release, TIMEOUT, finish};
 use crate::settings::Settings;
@@ -138,45 +137,4 @@ fn upgrade_with(settings: &Settings, namespace: &str, strategy: &str) -> (u64, S
         finish(load)
     );
     (changes, measured)
-}
-
-pub fn previous(settings: &Settings) -> String {
-    let _replaced = Replaced::begin();
-    controller::deploy(
-        &settings.previous(),
-        &["image.tag=previous", "memberImage.tag=previous"],
-    );
-    let object = Release::of_object(settings, "previous-object", &serde_json::json!({"replicas": 1}));
-    let mut release = Release::install(&settings.previous(), "previous", &["image.tag=previous", "founders=1"]);
-    release.wait_members(3, TIMEOUT);
-    let pods = |release: &Release| release.kubectl(&["get", "pods", "-o=jsonpath={.items[*].metadata.uid}"]);
-    for cluster in [&object, &release] {
-        cluster.put("kept", "yes");
-    }
-    let members = release.ids();
-    let object_pods = pods(&object);
-    let load = release.load();
-    load.wait_acknowledged(100);
-
-    controller::deploy(settings, &[]);
-    release.settings = settings.clone();
-    release.helm("upgrade", &["founders=1"]);
-    let time = release.wait_image("test");
-    load.wait_acknowledged(100);
-    let load = finish(load);
-    release.assert_all_have(3, "kept", "yes");
-    assert_eq!(release.ids(), members, "the members must be the same");
-    assert_eq!(
-        release.get(&["statefulset", NAME]).unwrap()["spec"]["updateStrategy"]["type"],
-        "RollingUpdate"
-    );
-    object.wait_status("Reconciling");
-    assert_eq!(pods(&object), object_pods, "a new controller must restart no member");
-    object.assert_all_have(1, "kept", "yes");
-
-    // The binding of the previous release must outlive the StatefulSet.
-    release.uninstall();
-    release.wait_pods(0);
-    release.get(&["configmap", "kv-cluster"]).unwrap();
-    format!("rolled out in {:.1} s; {load}", time.as_secs_f32())
 }

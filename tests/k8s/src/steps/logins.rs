@@ -8,8 +8,11 @@ use crate::kubectl::{attempt, wait_for};
 use crate::release::{Release, TIMEOUT};
 use crate::settings::Settings;
 
+/// The entries of a user's Secret for mutual TLS.
+pub const CERTIFICATE: &[&str] = &["ca.crt", "tls.crt", "tls.key"];
+
 /// Runs `quoratectl` as an application would, with these entries of the Secret of the user `shop`.
-fn as_shop(release: &Release, entries: &[&str], command: &str) -> Result<String, String> {
+pub fn as_shop(release: &Release, entries: &[&str], command: &str) -> Result<String, String> {
     with_secret(release, &release.get(&["secret", "shop-quorate"])?, entries, command)
 }
 
@@ -39,7 +42,7 @@ fn with_secret(release: &Release, secret: &Value, entries: &[&str], command: &st
 pub fn logins(settings: &Settings) -> String {
     let password = json!({ "secret": "root" });
     for (mode, entries) in [
-        ("MutualTLS", &["ca.crt", "tls.crt", "tls.key"][..]),
+        ("MutualTLS", CERTIFICATE),
         ("Password", &["ca.crt", "password"]),
         ("Plaintext", &["password"]),
     ] {
@@ -110,13 +113,14 @@ pub fn leaked(settings: &Settings) -> String {
     attempt("kubectl", &["--namespace=leaked", "apply", "-f", "-"], &objects).unwrap();
     release.wait_reason("quorateuser/shop", "Created");
     release.wait_ready(3);
-    let entries = ["ca.crt", "tls.crt", "tls.key"];
-    as_shop(&release, &entries, "put /shop/a 1").unwrap();
+    as_shop(&release, CERTIFICATE, "put /shop/a 1").unwrap();
     let leaked = release.get(&["secret", "shop-quorate"]).unwrap();
 
     release.kubectl(&["delete", "secret", "shop-quorate"]);
-    wait_for("a new Secret", TIMEOUT, || as_shop(&release, &entries, "get /shop/a"));
-    let refusal = with_secret(&release, &leaked, &entries, "get /shop/a").unwrap_err();
+    wait_for("a new Secret", TIMEOUT, || {
+        as_shop(&release, CERTIFICATE, "get /shop/a")
+    });
+    let refusal = with_secret(&release, &leaked, CERTIFICATE, "get /shop/a").unwrap_err();
     assert!(refusal.contains("permission denied"), "{refusal}");
 
     let orphan = r#"--patch={"metadata":{"ownerReferences":null}}"#;
@@ -131,7 +135,7 @@ pub fn leaked(settings: &Settings) -> String {
             is_done.then_some(()).ok_or_else(|| found.to_string())
         });
     }
-    as_shop(&release, &entries, "get /shop/a").unwrap();
+    as_shop(&release, CERTIFICATE, "get /shop/a").unwrap();
     release.kubectl(&["delete", "quorateuser", "shop", "--timeout=60s"]);
     assert!(!release.ctl(0, &["role", "list"]).contains("quorate.io"));
     "the old certificate was refused".to_owned()

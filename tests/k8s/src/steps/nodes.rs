@@ -9,6 +9,22 @@ use crate::kubectl::{attempt, get, kubectl, wait_for};
 use crate::release::{Release, TIMEOUT, finish, is_ready};
 use crate::settings::Settings;
 
+/// Keeps new pods pending until it is dropped.
+pub struct Cordon;
+
+impl Cordon {
+    pub fn all() -> Self {
+        kubectl(&["cordon", "node1", "node2", "node3"]);
+        Self
+    }
+}
+
+impl Drop for Cordon {
+    fn drop(&mut self) {
+        let _ = attempt("kubectl", &["uncordon", "node1", "node2", "node3"], "");
+    }
+}
+
 pub fn drain(settings: &Settings) -> String {
     let release = Release::install(settings, "drain", &[]);
     release.wait_members(3, TIMEOUT);

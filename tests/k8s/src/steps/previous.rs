@@ -1,0 +1,112 @@
+//! What the previous release has installed is upgraded in place.
+
+use std::time::Duration;
+
+use quorate_kit::load::Running;
+use serde_json::json;
+
+use super::backup::{back_up_continuously, wait_backed_up, with_secret};
+use super::logins::{CERTIFICATE, as_shop};
+use crate::controller::{self, Replaced};
+use crate::kubectl::wait_for;
+use crate::release::{NAME, Release, TIMEOUT};
+use crate::servers::Server;
+use crate::settings::Settings;
+
+/// That of etcdctl.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn install_previous_controller(settings: &Settings) -> Replaced {
+    let replaced = Replaced::begin();
+    let images = ["image.tag=previous", "memberImage.tag=previous"];
+    controller::deploy(&settings.previous(), &images);
+    replaced
+}
+
+fn start_load(release: &Release) -> Running {
+    let load = release.load_with_timeout(REQUEST_TIMEOUT);
+    load.wait_acknowledged(100);
+    load
+}
+
+fn finish_without_failure(load: Running) -> String {
+    load.wait_acknowledged(100);
+    let record = load.finish();
+    record.check();
+    assert!(record.errors.is_empty(), "{:?}", record.errors);
+    let pause = record.longest_pause().as_millis();
+    format!(
+        "{} requests, none failed, longest time without a write {pause} ms",
+        record.responded()
+    )
+}
+
+pub fn chart(settings: &Settings) -> String {
+    let _replaced = install_previous_controller(settings);
+    let mut release = Release::install(&settings.previous(), "previous", &["image.tag=previous", "founders=1"]);
+    release.wait_members(3, TIMEOUT);
+    release.put("kept", "yes");
+    let members = release.ids();
+    let load = start_load(&release);
+
+    controller::deploy(settings, &[]);
+    release.settings = settings.clone();
+    release.helm("upgrade", &["founders=1"]);
+    let time = release.wait_image("test");
+    let load = finish_without_failure(load);
+    release.assert_all_have(3, "kept", "yes");
+    assert_eq!(release.ids(), members, "the members must be the same");
+    assert_eq!(
+        release.get(&["statefulset", NAME]).unwrap()["spec"]["updateStrategy"]["type"],
+        "RollingUpdate"
+    );
+
+    // The binding of the previous release must outlive the StatefulSet.
+    release.uninstall();
+    release.wait_pods(0);
+    release.get(&["configmap", "kv-cluster"]).unwrap();
+    format!("rolled out in {:.1} s; {load}", time.as_secs_f32())
+}
+
+pub fn object(settings: &Settings) -> String {
+    let _replaced = install_previous_controller(settings);
+    let _s3 = Server::s3(settings);
+    let mut spec = json!({ "replicas": 3, "clients": { "requireAuth": true } });
+    let release = with_secret(settings, "previous-object", &spec);
+    release.declare(
+        "QuorateUser",
+        "shop",
+        json!({ "permissions": [{ "prefix": "/shop/" }] }),
+    );
+    release.wait_reason("quorateuser/shop", "Created");
+    release.wait_healthy(3);
+    back_up_continuously(&release);
+    as_shop(&release, CERTIFICATE, "put /shop/kept yes").unwrap();
+    let user_secret = || release.get(&["secret", "shop-quorate"]).unwrap()["data"].take();
+    let credentials = user_secret();
+    let members = release.ids();
+    let starts = release.starts();
+    let load = start_load(&release);
+
+    controller::deploy(settings, &[]);
+    // Only the new controller pins a key.
+    wait_for("the pin", TIMEOUT, || {
+        let roles = release.ctl(0, &["role", "list"]);
+        roles.contains("quorate.io/shop/key/").then_some(()).ok_or(roles)
+    });
+    release.wait_healthy(3);
+    assert_eq!(release.starts(), starts, "a new controller must restart no member");
+    spec["version"] = "test".into();
+    release.apply(&spec);
+    let time = release.wait_image("test");
+    release.wait_healthy(3);
+    let load = finish_without_failure(load);
+
+    assert_eq!(release.ids(), members, "the members must be the same");
+    assert!(user_secret() == credentials, "the user's Secret must stay");
+    let read = as_shop(&release, CERTIFICATE, "get /shop/kept --print-value-only");
+    assert_eq!(read.unwrap(), "yes\n");
+    wait_backed_up(&release);
+    release.kubectl(&["delete", "quorateuser", "shop", "--timeout=60s"]);
+    format!("rolled out in {:.1} s; {load}", time.as_secs_f32())
+}
