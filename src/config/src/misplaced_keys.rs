@@ -34,8 +34,13 @@ pub(super) fn find(document: &Document, root: usize) -> Vec<String> {
         .iter()
         .filter(|flag| BOOTSTRAP_FLAGS.contains(&flag.name) && !is_set(flag));
     let unset = Vec::from_iter(unset);
+    let mut meant = meant_flags(document, &unset);
+    // `token` alone is too common a word, unless it has slipped out of its block.
+    if document.get(root, "discovery-config").is_none() {
+        meant.retain(|(path, _)| path != "token");
+    }
     let mut found = Vec::new();
-    for (path, flag) in meant_flags(document, &unset) {
+    for (path, flag) in meant {
         found.push(match key_path(flag) {
             right if right == path => format!("a later, empty {path} replaces this one"),
             right => format!("{path} must be {right}"),
@@ -102,7 +107,6 @@ fn is_meant(flag: &Flag, path: &str) -> bool {
     let mut names = vec![letters(flag.name)];
     let synonyms = SYNONYMS.iter().filter(|(name, _)| *name == flag.name);
     names.extend(synonyms.map(|(_, synonym)| letters(synonym)));
-    // `token` alone is too common a word, unless it has slipped out of its block.
     if let Some((_, inner)) = nested.split_once('.') {
         let last = inner.rsplit('.').next().unwrap_or(inner);
         if path == inner || path.contains("discovery") && path.ends_with(&format!(".{last}")) {
