@@ -7,6 +7,7 @@ use k8s_openapi::api::batch::v1::CronJob;
 use tokio::time::Instant;
 
 use super::Round;
+use crate::conditions::STALLED;
 use crate::crd::backup::BackupMode;
 use crate::execute::workload::Workload;
 use crate::kubernetes::Error;
@@ -33,8 +34,24 @@ impl Round<'_> {
             }
         };
         self.memory.hibernated_at = Some(Instant::now());
-        let text = format!("{cluster} has no members, so nothing is written");
-        Ok(conflict.unwrap_or_else(|| Progress::ready("Hibernates", text)))
+        Ok(conflict.unwrap_or_else(|| self.resting()))
+    }
+
+    /// Rest does not mend a backup, so it is ready only if it has worked before.
+    fn resting(&self) -> Progress {
+        let cluster = &self.backup.spec.cluster;
+        let mut conditions = self.status.conditions.iter();
+        let has_failed = conditions.any(|condition| condition.type_ == STALLED && condition.status == "True");
+        if has_failed {
+            let text = format!("the backup had failed when {cluster} was scaled to zero: scale it up to try again");
+            Progress::stalled("BackupFailed", text)
+        } else if let Some(time) = &self.status.last_restorable_time {
+            let text = format!("{cluster} has no members; the last moment that is known to be restorable is {time}");
+            Progress::ready("Hibernates", text)
+        } else {
+            let text = format!("{cluster} has no members, so the first backup has to wait");
+            Progress::working("WaitsForCluster", text)
+        }
     }
 
     pub(super) fn has_just_hibernated(&self) -> bool {
