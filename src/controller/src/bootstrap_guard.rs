@@ -58,8 +58,12 @@ pub fn owners(cluster: Option<OwnerReference>, claims: &[PersistentVolumeClaim])
 /// Makes new claims owners of the binding. The caller does this before it adds members, so before they get data.
 pub async fn extend(namespace: &Namespace, resources: &mut Resources) -> Result<(), Error> {
     let owners = owners(resources.owner_reference(), &resources.claims);
-    // A binding without a living owner either stays anyway, or is left from a cluster whose volumes are all deleted.
-    let is_live = |map: &&ConfigMap| ownership::is_managed(*map, resources.layout.name()) && has_any(map, &owners);
+    // The restore of a namespace leaves a binding without owners. One whose owners are all gone is left from a cluster
+    // whose volumes are all deleted.
+    let is_live = |map: &&ConfigMap| {
+        let is_orphan = map.owner_references().is_empty();
+        ownership::is_managed(*map, resources.layout.name()) && (is_orphan || has_any(map, &owners))
+    };
     let Some(binding) = resources.binding.as_ref().filter(is_live) else {
         return Ok(());
     };

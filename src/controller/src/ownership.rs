@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Resource, ResourceExt as _};
+use serde_json::json;
 
 use crate::crd::TlsMode;
 use crate::kubernetes::{Error, Namespace, Object};
 use crate::objects::{Cluster, cert_manager, config_maps, names};
+use crate::observe::resources::Resources;
 
 /// An object that has a name which a cluster needs, and that belongs to something else.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +53,21 @@ pub fn has_labels(object: &impl Resource, labels: &BTreeMap<String, String>) -> 
 pub fn is_own(object: &impl Resource, cluster: &Cluster<'_>) -> bool {
     let uid = cluster.owner.as_ref().map(|owner| &owner.uid);
     is_managed(object, &cluster.name) || object.owner_references().iter().any(|owner| Some(&owner.uid) == uid)
+}
+
+/// Gives a `QuorateCluster` its disruption budget back. Without an owner, the budget would outlive the cluster.
+pub async fn adopt_budget(namespace: &Namespace, resources: &mut Resources) -> Result<(), Error> {
+    let owner = resources.owner_reference();
+    let cluster = resources.layout.name();
+    if let Some(budget) = &mut resources.budget
+        && budget.owner_references().is_empty()
+        && is_managed(budget, cluster)
+        && let Some(owner) = owner
+    {
+        let metadata = json!({ "resourceVersion": budget.resource_version(), "ownerReferences": [owner] });
+        *budget = namespace.merge(cluster, &json!({ "metadata": metadata })).await?;
+    }
+    Ok(())
 }
 
 /// Checks one name.

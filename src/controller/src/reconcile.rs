@@ -103,6 +103,8 @@ pub struct Reconciler {
     objects: Option<Objects>,
     /// When the objects around a StatefulSet were last written.
     applied_at: Option<Instant>,
+    /// The uid and the generation of the `QuorateCluster` for which `storage.onDelete: Keep` was last carried out.
+    kept: Option<(Option<String>, Option<i64>)>,
     /// Why one of them could not be written, or why the volumes can't grow. The members are looked after all the same.
     obstacle: Option<(&'static str, String)>,
     rotation: Rotation,
@@ -125,6 +127,7 @@ impl Reconciler {
             certificates: Certificates::default(),
             objects: None,
             applied_at: None,
+            kept: None,
             obstacle: None,
             rotation: Rotation::default(),
             users: users::Sweep::default(),

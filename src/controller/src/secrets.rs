@@ -94,8 +94,7 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
             }
         }
         TlsMode::Operator => {
-            let names =
-                ["ca", "peer-ca", "server", "peer", "client"].map(|suffix| format!("{}-{suffix}", cluster.name));
+            let names = own_names(&cluster.name);
             let read = read(namespace, &names).await?;
             // A cluster that was a release of the chart keeps its certificates, which have one CA.
             let is_of_chart = |secret: &Secret| {
@@ -143,6 +142,11 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
         Some(invalid) => Err(CertificateError::Other(invalid).into()),
         None => Ok(()),
     }
+}
+
+/// The Secrets of a `QuorateCluster` whose certificates the controller issues.
+pub fn own_names(cluster: &str) -> [String; 5] {
+    ["ca", "peer-ca", "server", "peer", "client"].map(|suffix| format!("{cluster}-{suffix}"))
 }
 
 /// Renews the certificates of a cluster of the chart.

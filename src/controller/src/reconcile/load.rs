@@ -1,5 +1,5 @@
 //! Reads the objects of a cluster, and creates or changes those that the controller is responsible for. All checks come
-//! before the first write.
+//! before the first write, except for one that only keeps data.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
@@ -45,6 +45,9 @@ impl Reconciler {
         if owner.is_none() && !set.as_ref().is_some_and(is_cluster) {
             report_waiting(&self.namespace, &tasks, &Progress::no_cluster(&self.name)).await?;
         }
+        if let Some(owner) = &owner {
+            self.keep_data(owner).await?;
+        }
         let set = match (&owner, set) {
             (Some(owner), _) if owner.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
             (_, Some(set)) if set.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
@@ -66,6 +69,7 @@ impl Reconciler {
                     return Ok(Loaded::Changed);
                 }
                 pvc_cleanup::set_claim_owners(&self.namespace, owner, &mut resources).await?;
+                ownership::adopt_budget(&self.namespace, &mut resources).await?;
             } else if let Some(budget) = resources
                 .budget
                 .take_if(|budget| ownership::is_part_of(budget, &self.name))
@@ -84,6 +88,16 @@ impl Reconciler {
             tasks,
             at,
         })))
+    }
+
+    /// Comes first, also in a paused cluster, because the user may delete a cluster that the checks have stalled.
+    async fn keep_data(&mut self, owner: &QuorateCluster) -> Result<(), RoundError> {
+        let version = Some((owner.uid(), owner.metadata.generation));
+        if self.kept != version {
+            pvc_cleanup::keep(&self.namespace, owner).await?;
+            self.kept = version;
+        }
+        Ok(())
     }
 
     async fn maintain_object(

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::fake_api::seconds_ago;
 use crate::{Fixture, controller, pass};
 
 const NO_PRUNING: &str = "Prune=false,Delete=false";
@@ -56,13 +57,18 @@ async fn a_cluster_takes_over_the_ca_of_an_uninstalled_release() {
 
 #[tokio::test(start_paused = true)]
 async fn objects_that_were_restored_without_owners_are_adopted() {
-    let (fixture, _controller) = Fixture::serving(1).await;
+    let (fixture, _controller) = Fixture::serving(3).await;
     let user = json!({ "permissions": [{ "prefix": "/shop/" }] });
     fixture.create("QuorateUser", "quorateusers", "shop", user);
     let backup = json!({ "store": { "claim": "b" } });
     fixture.create("QuorateBackup", "quoratebackups", "b", backup);
     pass(60).await;
-    for (resource, name) in [("secrets", "shop-quorate"), ("deployments", "b-backup")] {
+    for (resource, name) in [
+        ("secrets", "shop-quorate"),
+        ("deployments", "b-backup"),
+        ("poddisruptionbudgets", "kv"),
+        ("configmaps", "kv-cluster"),
+    ] {
         let before = fixture.api.get(resource, name).unwrap();
         fixture.api.edit(resource, name, "velero", |object| {
             object["metadata"]["ownerReferences"] = Value::Null;
@@ -104,8 +110,11 @@ async fn a_backup_blocks_no_drain_and_rests_with_its_cluster() {
     let (fixture, _controller) = Fixture::serving(1).await;
     let backup = json!({ "store": { "claim": "b" } });
     fixture.create("QuorateBackup", "quoratebackups", "b", backup);
+    pass(10).await;
+    fixture.api.edit("quoratebackups", "b", "test", |backup| {
+        backup["status"]["lastRestorableTime"] = seconds_ago(0).into();
+    });
     for replicas in [0, 1] {
-        pass(60).await;
         fixture.create_cluster(json!({ "replicas": replicas }));
         pass(60).await;
         let deployment = fixture.api.get("deployments", "b-backup").unwrap();
@@ -114,6 +123,41 @@ async fn a_backup_blocks_no_drain_and_rests_with_its_cluster() {
         let progress = fixture.progress("quoratebackups", "b");
         assert_eq!(progress.starts_with("Hibernates"), replicas == 0, "{progress}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_has_stored_nothing_is_not_ready_at_zero_replicas() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    fixture.create_cluster(json!({ "replicas": 0 }));
+    pass(60).await;
+    fixture.create(
+        "QuorateBackup",
+        "quoratebackups",
+        "b",
+        json!({ "store": { "claim": "b" } }),
+    );
+    pass(600).await;
+    let progress = fixture.progress("quoratebackups", "b");
+    assert!(progress.starts_with("WaitsForCluster"), "{progress}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_has_failed_stays_so_at_zero_replicas() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    fixture.create(
+        "QuorateBackup",
+        "quoratebackups",
+        "b",
+        json!({ "store": { "claim": "b" } }),
+    );
+    fixture.api.edit("quoratebackups", "b", "test", |backup| {
+        backup["status"]["lastRestorableTime"] = seconds_ago(7200).into();
+    });
+    pass(60).await;
+    fixture.create_cluster(json!({ "replicas": 0 }));
+    pass(600).await;
+    let progress = fixture.progress("quoratebackups", "b");
+    assert!(progress.contains("had failed when kv was scaled to zero"), "{progress}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -173,3 +173,20 @@ async fn a_local_volume_is_lost_only_when_its_node_stays_away() {
         assert_ne!(fixture.api.get(CLAIMS, "data-kv-2"), claim);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_return_to_keep_holds_also_in_a_cluster_that_is_paused_or_stalled() {
+    for mut spec in [json!({}), json!({ "paused": true }), json!({ "replicas": 1000 })] {
+        let (fixture, _controller) = Fixture::serving(3).await;
+        fixture.create_cluster(json!({ "storage": { "onDelete": "Delete" } }));
+        pass(60).await;
+        let claim = fixture.api.get(CLAIMS, "data-kv-0").unwrap();
+        assert_eq!(claim["metadata"]["ownerReferences"][0]["kind"], "QuorateCluster");
+        spec["storage"] = json!({ "onDelete": "Keep" });
+        fixture.create_cluster(spec.clone());
+        pass(10).await;
+        fixture.api.remove("quorateclusters", "kv");
+        assert_eq!(fixture.api.all(CLAIMS).len(), 3, "{spec}");
+        assert!(fixture.api.get("secrets", "kv-ca").is_some(), "{spec}");
+    }
+}
