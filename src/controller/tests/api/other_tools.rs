@@ -161,6 +161,26 @@ async fn a_backup_that_has_failed_stays_so_at_zero_replicas() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_that_retries_fails_at_zero_replicas() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    fixture.create_cluster(json!({ "replicas": 0 }));
+    fixture.create(
+        "QuorateBackup",
+        "quoratebackups",
+        "b",
+        json!({ "store": { "claim": "b" } }),
+    );
+    pass(60).await;
+    fixture.api.edit("quoratebackups", "b", "test", |backup| {
+        backup["status"]["lastRestorableTime"] = seconds_ago(0).into();
+        backup["status"]["conditions"][0]["reason"] = "Retrying".into();
+    });
+    pass(60).await;
+    let progress = fixture.progress("quoratebackups", "b");
+    assert!(progress.starts_with("BackupFailed"), "{progress}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_warning_of_the_members_is_a_condition_of_a_ready_cluster() {
     let (fixture, _controller) = Fixture::serving(3).await;
     fixture.pods.warn_of(&["nothing compacts"]);

@@ -41,7 +41,10 @@ impl Round<'_> {
     fn resting(&self) -> Progress {
         let cluster = &self.backup.spec.cluster;
         let mut conditions = self.status.conditions.iter();
-        let has_failed = conditions.any(|condition| condition.type_ == STALLED && condition.status == "True");
+        let has_failed = conditions.any(|condition| {
+            let is_stalled = condition.type_ == STALLED && condition.status == "True";
+            is_stalled || condition.reason == "Retrying"
+        });
         if has_failed {
             let text = format!("the backup had failed when {cluster} was scaled to zero: scale it up to try again");
             Progress::stalled("BackupFailed", text)
