@@ -22,7 +22,8 @@ const BOOTSTRAP_FLAGS: [&str; 10] = [
 ];
 
 /// Keys that are no slip of the right one, and mean a flag all the same.
-const SYNONYMS: [(&str, &str); 2] = [
+const SYNONYMS: [(&str, &str); 3] = [
+    ("discovery", "discovery-config.url"),
     ("discovery", "discovery-url"),
     ("discovery-srv", "discovery-config.srv"),
 ];

@@ -163,6 +163,10 @@ fn a_bootstrap_setting_in_a_wrong_place_is_found() {
         ("initial: {cluster: a=b}", "initial.cluster must be initial-cluster"),
         ("discovery-config:\ntoken: t", "token must be discovery-config.token"),
         ("token: t", ""),
+        (
+            "discovery-config: {url: 'http://a'}",
+            "discovery-config.url must be discovery",
+        ),
         ("discovery-endpoints: []", ""),
         ("all: &a {initial-cluster-token: t}\n<<: *a", ""),
         ("discovery-token: ''\ndiscovery-fallback: proxy\nother: {token: t}", ""),

@@ -30,8 +30,39 @@ pub struct Expiry {
     pub subject_not_after: i64,
 }
 
+/// An authority that is not valid now, and without which every handshake fails: the intermediate that has issued our
+/// own certificate, or the last of the CA file. A valid copy replaces it.
+///
+/// The issuers further up don't count, because the other side may trust the intermediate, or have a valid copy of them.
+pub(super) fn invalid_authority<'a>(
+    chain: &'a [Certificate],
+    trusted: Option<&'a TrustStore>,
+    now: i64,
+) -> Option<&'a Certificate> {
+    let is_valid = |certificate: &Certificate| certificate.validity.check(now).is_ok();
+    let anchors = Vec::from_iter(trusted.into_iter().flat_map(TrustStore::certificates));
+    if !anchors.iter().copied().any(is_valid)
+        && let Some(last) = latest(anchors.iter().copied(), now)
+    {
+        return Some(last);
+    }
+    let (own, sent) = chain.split_first()?;
+    let is_issuer = |issuer: &&Certificate| may_have_issued(issuer, own);
+    if sent.iter().chain(anchors).filter(is_issuer).any(is_valid) {
+        return None;
+    }
+    sent.iter()
+        .filter(is_issuer)
+        .find(|issuer| issuer.subject != issuer.issuer)
+}
+
+fn may_have_issued(issuer: &Certificate, issued: &Certificate) -> bool {
+    let key_ids = issuer.key_id.as_ref().zip(issued.issuer_key_id.as_ref());
+    issuer.subject == issued.issuer && key_ids.is_none_or(|(own, wanted)| own == wanted)
+}
+
 /// The issuers of our own certificate, and the last authority of the CA file. `chain` begins with our own certificate.
-pub(super) fn required_authorities<'a>(
+fn required_authorities<'a>(
     chain: &'a [Certificate],
     trusted: Option<&'a TrustStore>,
     now: i64,
@@ -112,23 +143,18 @@ fn issuers<'a>(
     let mut found = Vec::new();
     let mut last = own;
     while found.len() < ISSUERS_MAX && last.subject != last.issuer {
-        let may_have_issued = |issuer: &&Certificate| {
-            let key_ids = issuer.key_id.as_ref().zip(last.issuer_key_id.as_ref());
-            issuer.subject == last.issuer && key_ids.is_none_or(|(own, wanted)| own == wanted)
-        };
-        let anchor = latest(anchors.iter().copied().filter(may_have_issued), now);
+        let is_issuer = |issuer: &&Certificate| may_have_issued(issuer, last);
+        let anchor = latest(anchors.iter().copied().filter(is_issuer), now);
         // Clients may lack our CA file, so what we send counts as well.
         let intermediate = latest(
-            sent.iter()
-                .filter(may_have_issued)
-                .filter(|sent| sent.subject != sent.issuer),
+            sent.iter().filter(is_issuer).filter(|sent| sent.subject != sent.issuer),
             now,
         );
         found.extend(anchor.into_iter().chain(intermediate));
         match (anchor, intermediate) {
             (None, Some(intermediate)) => last = intermediate,
             (None, None) => {
-                found.extend(latest(sent.iter().filter(may_have_issued), now));
+                found.extend(latest(sent.iter().filter(is_issuer), now));
                 break;
             }
             (Some(_), _) => break,

@@ -128,11 +128,9 @@ impl<T: HasValidity> FileBacked<T> {
             Some(refusal.to_string())
         };
         let authority = |files: &T| {
-            let authorities = expiry::required_authorities(files.chain(), files.trusted(), now);
-            authorities.iter().find_map(|authority| {
-                let refusal = authority.validity.check(now).err()?;
-                Some(format!("its authority {authority}: {refusal}"))
-            })
+            let authority = expiry::invalid_authority(files.chain(), files.trusted(), now)?;
+            let refusal = authority.validity.check(now).err()?;
+            Some(format!("the authority {authority}: {refusal}"))
         };
         let current = self.current();
         let why = match (own(&current), authority(&current)) {
