@@ -7,6 +7,9 @@ spec:
   replicas: 1
   storage:
     size: 1Gi
+  # So that the store never fills the volume.
+  server:
+    quota: 256Mi
   resources:
     requests: { cpu: 50m, memory: 128Mi }
     limits: { memory: 256Mi }

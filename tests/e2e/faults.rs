@@ -3,15 +3,18 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_kit::wait::until_async;
-use quorate_kit::{Config, Node, Stderr, latency, requires};
+use quorate_kit::background::handle;
+use quorate_kit::cluster::LIMIT;
+use quorate_kit::wait::{until, until_async};
+use quorate_kit::{Cluster, Config, Node, Stderr, latency, requires};
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
 use tonic::Code;
 
 use crate::mounts::{Tmpfs, fill_up};
-use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, noise, put, put_at};
+use crate::quoratectl;
+use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, noise, prefix, put, put_at};
 
 /// On a full disk the node refuses only writes that need space. When there is space again, it accepts writes by itself
 /// and still has all acknowledged data.
@@ -177,6 +180,108 @@ async fn a_burst_at_the_end_of_the_disk_ends_nothing() {
     node.assert_alive();
     drop(node);
     drop(small);
+}
+
+/// The runbook's way out of a volume that the store itself has filled. Half of the data stay, so no copy fits.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_has_filled_its_disk_shrinks_without_a_copy() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let _small = Tmpfs::mount(dir.path(), 320);
+    // With more memory, the queued changes could exceed the store's reserve.
+    let mut node = Node::start(Config::new(binary(), dir.path()).flag("--memory-limit=256MiB"));
+    let rpc = node.rpc();
+    let value = noise(500_000);
+    let key = |number: usize| format!("{}/{number}", ["dropped", "kept"][number % 2]);
+    let mut written = 0;
+    while put(&rpc, key(written), value.clone()).await.is_ok() {
+        written += 1;
+    }
+    let dropped = prefix("dropped/");
+    let delete = DeleteRangeRequest {
+        key: dropped.key,
+        range_end: dropped.range_end,
+        ..DeleteRangeRequest::default()
+    };
+    let deleted: DeleteRangeResponse = rpc.unary(DELETE, &delete).await.unwrap();
+    let compact = CompactionRequest {
+        revision: deleted.header.unwrap().revision,
+        physical: true,
+    };
+    let _: CompactionResponse = rpc.unary(COMPACT, &compact).await.unwrap();
+    let refusal = quoratectl::fails(&["defrag", &format!("--endpoints={}", node.config.client_url())]);
+    assert!(refusal.contains("quoratectl defrag --data-dir"), "{refusal}");
+
+    node.terminate();
+    quoratectl::ok(&["defrag", &format!("--data-dir={}", node.config.data_dir().display())]);
+    node.restart();
+    let rpc = node.rpc();
+    put_at(&rpc, "after", value.clone()).await;
+    for number in 0..written {
+        let found = get(&rpc, key(number)).await.unwrap().kvs;
+        let is_kept = number % 2 == 1;
+        assert_eq!(found.iter().any(|pair| pair.value == value), is_kept, "{}", key(number));
+    }
+}
+
+#[test]
+fn a_leader_with_a_full_disk_hands_over() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let _small = Tmpfs::mount(dir.path(), 100);
+    let mut cluster = Cluster::of(&binary())
+        .members(3)
+        .flag_of(0, &format!("--data-dir={}", dir.path().join("data").display()))
+        .flag_of(0, "--leader-priority=2")
+        .start();
+    until("m0 to lead", LIMIT, || (cluster.leader() == Some(0)).then_some(()));
+    fill_up(&dir.path().join("ballast"));
+    let rpc = cluster[1].rpc();
+    // More than the log has allocated. The full member exits at the end of its log.
+    for number in 0..200 {
+        until("a write at a member with space", LIMIT, || {
+            handle().block_on(put(&rpc, format!("{number}"), noise(200_000))).ok()
+        });
+    }
+    assert!(
+        cluster[0]
+            .log()
+            .contains("this member's disk is full; transferring leadership")
+    );
+}
+
+#[test]
+fn a_leader_refuses_writes_that_would_end_its_full_followers() {
+    requires!(Mounts);
+    let dirs = [TestDir::new(), TestDir::new()];
+    let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), 100));
+    let data_dir = |dir: &TestDir| format!("--data-dir={}", dir.path().join("data").display());
+    let mut cluster = Cluster::of(&binary())
+        .members(3)
+        .flag_of(0, "--leader-priority=2")
+        .flag_of(1, &data_dir(&dirs[0]))
+        .flag_of(2, &data_dir(&dirs[1]))
+        .start();
+    until("m0 to lead", LIMIT, || (cluster.leader() == Some(0)).then_some(()));
+    let ballasts = dirs.each_ref().map(|dir| dir.path().join("ballast"));
+    ballasts.iter().for_each(|ballast| fill_up(ballast));
+    let rpc = cluster[0].rpc();
+    let write = |number: usize| {
+        // The leader probes its followers twice a second, and their logs must last until then.
+        std::thread::sleep(Duration::from_millis(50));
+        handle().block_on(put(&rpc, format!("{number}"), noise(50_000)))
+    };
+    let refusal = (0..1000).find_map(|number| write(number).err()).unwrap();
+    assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
+    let delete = DeleteRangeRequest::single("0");
+    let deleted: DeleteRangeResponse = handle().block_on(rpc.unary(DELETE, &delete)).unwrap();
+    assert_eq!(deleted.deleted, 1);
+    ballasts
+        .iter()
+        .for_each(|ballast| std::fs::remove_file(ballast).unwrap());
+    until("writes to go on", LIMIT, || write(0).ok());
+    cluster.wait_equal();
+    assert_eq!(cluster.running().len(), 3);
 }
 
 /// A log output that blocks delays neither reads nor writes (etcd#22214), and one that is closed does not end the

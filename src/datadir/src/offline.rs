@@ -15,7 +15,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use quorate_store::backend::Format;
+use quorate_store::backend::{self, Format};
 use quorate_store::{Applier, HashKv, Store};
 
 use crate::dir::{Paths, REPAIRING, entries, is_log_file};
@@ -177,38 +177,50 @@ pub fn hash(location: &Location, revision: i64) -> anyhow::Result<HashKv> {
 
 /// Gives the free space of the store back to the disk. Returns its size before and after.
 pub fn defragment(location: &Location) -> anyhow::Result<(u64, u64)> {
-    change_store(location, |store| {
-        let before = store.sizes().total_bytes;
-        store.defragment()?;
-        Ok((before, store.sizes().total_bytes))
+    with_locked_store(location, |path| {
+        let size = |store: &Store| store.sizes().total_bytes;
+        let (before, copied) = change_store(path, |store| {
+            Ok((size(store), store.defragment().map(|()| size(store))))
+        })?;
+        let after = match copied {
+            Err(quorate_store::Error::NotDefragmented(backend::Error::NoSpaceForCopy)) => {
+                Store::shrink_in_place(path)?;
+                change_store(path, |store| Ok(size(store)))?
+            }
+            copied => copied?,
+        };
+        Ok((before, after))
     })
 }
 
 /// Rewrites the store in format 1, which release 0.4 opens. Returns its new size, or `None` if it had that format.
 pub fn downgrade(location: &Location) -> anyhow::Result<Option<u64>> {
-    change_store(location, |store| {
+    let rewrite = |store: &Store| {
         if store.format() == Format::WholeValues {
             return Ok(None);
         }
         store.set_format(Format::WholeValues);
         store.defragment()?;
         Ok(Some(store.sizes().total_bytes))
-    })
+    };
+    with_locked_store(location, |path| change_store(path, rewrite))
 }
 
-fn change_store<T>(location: &Location, change: impl FnOnce(&Store) -> anyhow::Result<T>) -> anyhow::Result<T> {
+/// `change` gets the path of the store's file.
+fn with_locked_store<T>(location: &Location, change: impl FnOnce(&Path) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let paths = location.stopped()?;
     paths.record()?;
     // The lock is held until the new file has its owner, because a supervisor may start the member at any moment.
     let locked = keeping_owner(&paths, || {
         Ok(DataDir::open(&location.data_dir, location.wal_dir.as_deref())?)
     })?;
-    keeping_owner(&paths, || {
-        let path = locked.store();
-        let (store, applier) = Store::open(&path, quorate_store::Options::default(), Box::new(()))
-            .with_context(|| format!("open {}", path.display()))?;
-        let changed = change(&store)?;
-        applier.close()?;
-        Ok(changed)
-    })
+    keeping_owner(&paths, || change(&locked.store()))
+}
+
+fn change_store<T>(path: &Path, change: impl FnOnce(&Store) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let (store, applier) = Store::open(path, quorate_store::Options::default(), Box::new(()))
+        .with_context(|| format!("open {}", path.display()))?;
+    let changed = change(&store)?;
+    applier.close()?;
+    Ok(changed)
 }

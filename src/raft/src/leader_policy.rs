@@ -43,6 +43,8 @@ pub enum Trouble {
     ApplyLags,
     /// Its memory for unsynced entries or pending rows is used up.
     DiskTooSlow,
+    /// Its log is about to refuse the writes of all members.
+    DiskFull,
 }
 
 #[derive(Clone, Debug)]
@@ -149,15 +151,18 @@ impl Facts {
             }
             Trouble::ApplyLags => voter.is_sound(),
             // A slow leader paces the writes. Without that, all slow members would fall behind.
-            Trouble::DiskTooSlow => {
-                voter.keeps_up()
-                    && self.is_quorum(|id, other| id != self.leader && other.keeps_up())
-                    && self
-                        .served_by(self.leader)
-                        .iter()
-                        .all(|id| self.are_linked(target, *id))
-            }
+            Trouble::DiskTooSlow => self.do_without_leaders_disk(target, Voter::keeps_up),
+            // A full leader refuses the writes. Without that, all full members would run out of log and exit.
+            Trouble::DiskFull => self.do_without_leaders_disk(target, |voter| voter.responds && voter.is_sound()),
         }
+    }
+
+    /// Whether `target` and a quorum without the leader are fit, and no member loses its link to the leader.
+    fn do_without_leaders_disk(&self, target: u64, is_fit: impl Fn(&Voter) -> bool) -> bool {
+        let served = self.served_by(self.leader);
+        is_fit(&self.voters[&target])
+            && self.is_quorum(|id, other| id != self.leader && is_fit(other))
+            && served.iter().all(|id| self.are_linked(target, *id))
     }
 
     /// Greater is better.
@@ -290,6 +295,7 @@ impl fmt::Display for Reason {
             Self::Trouble(Trouble::LogHangs) => "this member's disk hangs",
             Self::Trouble(Trouble::ApplyLags) => "this member applies the entries too slowly",
             Self::Trouble(Trouble::DiskTooSlow) => "this member's disk can't keep up with the writes",
+            Self::Trouble(Trouble::DiskFull) => "this member's disk is full",
             Self::Trouble(Trouble::EntriesDoNotArrive) => {
                 "this leader's heartbeats arrive, but its entries don't (check the MTU)"
             }

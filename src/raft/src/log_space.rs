@@ -47,6 +47,8 @@ pub struct LogSpace {
     /// False if the segments are smaller than the reserve, as in simulations. Then waiting never restores the reserve.
     segments_hold_reserve: bool,
     grows: Arc<AtomicBool>,
+    /// This member leads, and its quorum needs a follower whose disk is full.
+    pub(crate) is_quorum_full: AtomicBool,
     writable: Box<dyn Fn() -> u64 + Send + Sync>,
     preparing: Box<dyn Fn() -> bool + Send + Sync>,
     has_backlog: Box<dyn Fn() -> bool + Send + Sync>,
@@ -68,6 +70,7 @@ impl LogSpace {
         Self {
             segments_hold_reserve: true,
             grows,
+            is_quorum_full: AtomicBool::new(false),
             writable: Box::new(writable),
             preparing: Box::new(|| false),
             has_backlog: Box::new(|| false),
@@ -96,6 +99,9 @@ impl LogSpace {
 
     /// Decides on a batch of `bytes`, with `handed_over` bytes of earlier batches on their way into the log.
     pub fn check_batch(&self, grows_store: bool, bytes: usize, handed_over: usize) -> BatchVerdict {
+        if grows_store && self.is_quorum_full.load(Ordering::Relaxed) {
+            return BatchVerdict::Refuse;
+        }
         if (self.has_backlog)() {
             return BatchVerdict::Wait;
         }

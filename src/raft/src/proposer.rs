@@ -241,6 +241,11 @@ impl Proposer {
         self.space.grows()
     }
 
+    /// While this is set, the log takes no batch that grows the store.
+    pub(crate) fn set_quorum_full(&self, is_full: bool) {
+        self.space.is_quorum_full.store(is_full, Ordering::Relaxed);
+    }
+
     /// Commands that wait for their outcome.
     pub fn pending(&self) -> usize {
         self.pending.load(Ordering::Relaxed)

@@ -93,6 +93,18 @@ fn a_slow_leader_stays_if_only_it_reaches_all() {
 }
 
 #[test]
+fn a_full_leader_stays_unless_a_quorum_has_space() {
+    let mut facts = healthy(3);
+    facts.trouble = Some(Trouble::DiskFull);
+    assert_eq!(facts.best(), Some((3, Reason::Trouble(Trouble::DiskFull))));
+    facts.voter(2).is_unfit = true;
+    assert_eq!(facts.best(), None);
+    facts.voter(2).is_unfit = false;
+    facts.voter(2).responds = false;
+    assert_eq!(facts.best(), None);
+}
+
+#[test]
 fn a_priority_does_not_cut_off_the_clients_of_a_hanging_follower() {
     let mut facts = healthy(3);
     facts.voter(2).priority = 2;

@@ -74,6 +74,8 @@ fn first_delay(reason: Reason, election_timeout: Duration) -> Duration {
         Reason::Trouble(Trouble::DiskTooSlow | Trouble::EntriesDoNotArrive) => election_timeout / 2,
         // The voters notice a lost member, or finish a long apply, at slightly different times.
         Reason::Trouble(Trouble::ApplyLags) | Reason::ServesMore => election_timeout,
+        // By then the others have reported whether their disks are full too.
+        Reason::Trouble(Trouble::DiskFull) => election_timeout,
         Reason::StallsLess => election_timeout * 2,
         // No client waits, and a member in a crash loop should get no leadership.
         Reason::HigherPriority => election_timeout * 5,

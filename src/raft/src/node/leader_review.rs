@@ -34,6 +34,7 @@ pub(super) async fn run(shared: Arc<Shared>, heartbeat: Duration) {
     while leadership.wait_for(|now| now.leader == own).await.is_ok() {
         shared.review_term(heartbeat, &mut delay).await;
         shared.observations.lock().clear();
+        shared.proposer.set_quorum_full(false);
         delay.restart();
     }
 }
@@ -54,6 +55,7 @@ impl Shared {
             if !self.leads() || *self.view.leadership.borrow() != leadership {
                 return;
             }
+            self.proposer.set_quorum_full(self.needs_full_follower());
             if self.sole_voter.is_active() {
                 continue;
             }
@@ -112,6 +114,9 @@ impl Shared {
         };
         if self.own_apply_lags(apply_lag_max) {
             return Some(Trouble::ApplyLags);
+        }
+        if !self.proposer.log_grows() {
+            return Some(Trouble::DiskFull);
         }
         let is_log_behind = self.proposer.was_held_up(period) && !self.flushed.holds(self.cluster_committed());
         let is_store_behind = self.store.pending_percent() > BACKLOG_PERCENT;

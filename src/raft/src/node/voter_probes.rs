@@ -155,7 +155,20 @@ impl Shared {
             links,
             forwarding_stalls: self.proposer.forwarding_stalls.load(Ordering::Relaxed),
             padding: probe.padding.clone(),
+            disk_is_full: is_full,
         }
+    }
+
+    /// Whether the quorum needs a follower whose disk is full. Further writes would use up its log, and it would exit.
+    pub(super) fn needs_full_follower(&self) -> bool {
+        let own = self.identity.member;
+        let is_full = |id: u64| {
+            self.is_observed(id, |observed| {
+                observed.response.as_ref().is_some_and(|response| response.disk_is_full)
+            })
+        };
+        let has_space = |id: u64| !is_full(id) && (id == own || self.responds(id));
+        self.voters().into_iter().any(|id| id != own && is_full(id)) && !self.is_quorum(has_space)
     }
 
     pub(super) fn facts(&self, trouble: Option<Trouble>) -> Facts {

@@ -4,11 +4,12 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use redb::{Builder, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table};
+use redb::{Builder, CompactionMode, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table};
 
 use super::change::{Applied, RowId, SystemTable};
-use super::disk::{Checksummed, WaitingDisk, write_format};
+use super::disk::{Checksummed, Disk, WaitingDisk, write_format};
 use super::error::{Context, Error};
 use super::format::{self, Format};
 use super::shared::Queued;
@@ -85,6 +86,14 @@ pub(super) fn create(disk: WaitingDisk, cache_bytes: usize, format: Format) -> R
     let mut opened = open(disk.clone(), cache_bytes)?;
     raise_format(&disk, &mut opened.metadata, format)?;
     Ok(opened)
+}
+
+/// Moves the pages in use to the start of a closed file, and cuts off the rest. Each step is a commit, so a crash loses
+/// nothing. On a full disk, the commits use the reserve.
+pub(crate) fn shrink_in_place(disk: Arc<dyn Disk>, cache_bytes: usize) -> Result<(), Error> {
+    let mut db = open(WaitingDisk::new(disk, 0), cache_bytes)?.db;
+    db.compact(CompactionMode::Maximum).during("shrink backend file")?;
+    db.close().during("close backend file")
 }
 
 /// Makes later commits write this format, unless the file has a higher one. The superblock is changed first, so that no

@@ -51,7 +51,10 @@ pub enum Error {
     #[error("the log has not synced the last entries, so the backend does not commit them")]
     AheadOfLog,
     /// The current file has priority on a full disk.
-    #[error("not enough disk space for a second copy of the backend file; nothing was changed")]
+    #[error(
+        "not enough disk space for a second copy of the backend file; nothing was changed. To shrink the file \
+         without a copy, stop the member and run `quoratectl defrag --data-dir=DIRECTORY`"
+    )]
     NoSpaceForCopy,
     /// A received snapshot has replaced this file.
     #[error("backend file was replaced by a newer one")]
