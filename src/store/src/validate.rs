@@ -171,10 +171,12 @@ pub fn is_read_only(request: &pb::TxnRequest) -> bool {
     ops.all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// True for a read-only transaction whose ranges are all serializable, or that has none.
+/// True for a read-only transaction whose ranges are all serializable. Unlike in etcd, one that only compares is not,
+/// because its caller has not asked for a stale result.
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
-    let mut ops = request.success.iter().chain(&request.failure);
-    ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
+    let mut ops = request.success.iter().chain(&request.failure).peekable();
+    let only_compares = ops.peek().is_none() && !request.compare.is_empty();
+    !only_compares && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
 /// Bytes that a lease grant counts toward the quota.

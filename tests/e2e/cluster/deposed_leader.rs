@@ -4,8 +4,10 @@ use std::thread::sleep;
 
 use quorate_kit::background::{handle, wait_for};
 use quorate_kit::{Cluster, requires, wait};
+use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    Compare, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, TxnRequest,
+    TxnResponse,
 };
 use tokio::time::timeout;
 
@@ -111,4 +113,26 @@ fn keepalives_that_wait_on_one_stream_share_a_confirmation() {
     // One query takes more than 20 bytes with its framing.
     let bytes = sent_by_leader(&cluster) - before;
     assert!(bytes < 15 * KEEPALIVES, "{bytes} bytes for {KEEPALIVES} keepalives");
+}
+
+#[test]
+fn a_transaction_that_only_compares_is_not_stale() {
+    let _permit = concurrency::shared();
+    let mut cluster = members(3).with_links().start();
+    let old = cluster.wait_leader();
+    let put = |cluster: &Cluster, at: usize| {
+        let rpc = cluster[at].rpc();
+        wait_for(async move { support::put_at(&rpc, "owner", format!("m{at}")).await })
+    };
+    let revision = put(&cluster, old);
+    cluster.links().isolate(old);
+    let new = cluster.wait_leader_without(&[old]);
+    put(&cluster, new);
+    let request = TxnRequest {
+        compare: vec![Compare::modified("owner", CompareResult::Equal, revision)],
+        ..TxnRequest::default()
+    };
+    let compare = |at: usize| query::<TxnResponse>(&cluster[at].rpc(), support::TXN, &request);
+    assert!(!compare(new).unwrap().succeeded);
+    compare(old).unwrap_err();
 }
