@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::error::Error as _;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::stream;
@@ -26,6 +27,9 @@ use crate::retry::FailureKind;
 
 /// Attempts for one request. etcd's client has the same limit.
 const ATTEMPTS_MAX: usize = 100;
+/// So many attempts pass over members that are cut off from their leader. Later ones take any member, because the whole
+/// cluster may lack a leader, and some requests need none.
+const ATTEMPTS_REQUIRING_LEADER: usize = 30;
 /// The pause after attempts at a majority of the endpoints. Up to a tenth is added, so that clients spread.
 const RETRY_BACKOFF: Duration = Duration::from_millis(25);
 /// New tokens that one request may fetch. More can't help, and each costs the server a password check.
@@ -222,7 +226,14 @@ impl Client {
 
     /// Sends a request and returns its response. A write is sent again only if no server can have applied it.
     pub async fn send<C: Call>(&self, request: C) -> Result<C::Response, Status> {
-        let send_once = |channel, token: &Option<Token>| unary(channel, with_token(token, request.clone()));
+        let attempts = AtomicUsize::new(0);
+        let send_once = |channel, token: &Option<Token>| {
+            let mut request = with_token(token, request.clone());
+            if self.shared.pool.len() > 1 && attempts.fetch_add(1, Ordering::Relaxed) < ATTEMPTS_REQUIRING_LEADER {
+                require_leader(&mut request);
+            }
+            unary(channel, request)
+        };
         let response = tokio::time::timeout(self.request_timeout, self.with_retries(C::IDEMPOTENT, send_once)).await;
         response.unwrap_or_else(|_| Err(self.timeout_error()))
     }
@@ -282,7 +293,10 @@ impl Client {
                 }
                 FailureKind::Learner => pool.len() > 1,
                 // If the login failed, the request was not sent.
-                FailureKind::Unavailable => idempotent || token.is_err(),
+                FailureKind::Unavailable if token.is_err() => true,
+                // A member says this only before it proposes.
+                FailureKind::Unavailable if pool.len() > 1 && status.is(quorate_types::Error::NoLeader) => true,
+                FailureKind::Unavailable => idempotent,
                 FailureKind::Refused => false,
             };
             if !should_retry || attempt == ATTEMPTS_MAX {
@@ -376,9 +390,7 @@ where
     let (requests, mut queue) = mpsc::channel(8);
     let _ = requests.try_send(first); // there is room, because nothing else was sent
     let mut request = with_token(&token, stream::poll_fn(move |context| queue.poll_recv(context)));
-    // A member that has no leader ends the stream then, so that the client can go to another one.
-    let yes = MetadataValue::from_static("true");
-    request.metadata_mut().insert("hasleader", yes);
+    require_leader(&mut request);
     let mut grpc = ready(pooled.channel.clone()).await?;
     let path = PathAndQuery::from_static(path);
     let response = grpc.streaming(request, path, ProstCodec::default()).await?;
@@ -387,6 +399,12 @@ where
         responses: response.into_inner(),
         token,
     })
+}
+
+/// A member that has no leader then refuses the request, or ends its stream, so that the client can go to another one.
+fn require_leader<T>(request: &mut Request<T>) {
+    let yes = MetadataValue::from_static("true");
+    request.metadata_mut().insert("hasleader", yes);
 }
 
 /// tonic calls each failure of a connection a transport error.

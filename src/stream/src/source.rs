@@ -15,7 +15,10 @@ pub mod v2;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use quorate_client::{Client, Code, Status};
 use quorate_types::proto::etcdserverpb::{AuthUserListRequest, RangeRequest, ResponseHeader, StatusRequest};
 use quorate_types::proto::quorate::{Changes, Checkpoint, ReplicationStatusRequest};
@@ -31,6 +34,9 @@ use crate::{Error, Reporter, is_transient};
 
 /// etcd hashes or sends a database of this size within a few dozen milliseconds.
 const SMALL_DATABASE_BYTES: i64 = 16 << 20;
+
+/// Longer than an election.
+const NEXT_ENDPOINT_DELAY: Duration = Duration::from_secs(3);
 
 /// Where a stream begins. Its first checkpoint has all tables whole, except for users that have not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,26 +110,17 @@ pub struct Source {
 impl Source {
     /// Uses the first endpoint that responds. Fails unless the caller is root there.
     pub async fn connect(clients: Vec<Client>, reporter: Arc<dyn Reporter>) -> Result<Self, Status> {
-        let mut failure = Status::invalid_argument("no endpoint is given");
-        for (current, client) in clients.iter().enumerate() {
-            match identify(client).await {
-                Ok((server, cluster_id)) => {
-                    return Ok(Self {
-                        cluster_id,
-                        server: server.into(),
-                        v2_api: None,
-                        clients,
-                        current: current.into(),
-                        users: UserPoller::default(),
-                        lease_times: LeaseTimes::default(),
-                        reporter,
-                    });
-                }
-                Err(status) if is_transient(&status) => failure = status,
-                Err(status) => return Err(status),
-            }
-        }
-        Err(failure)
+        let (current, (server, cluster_id)) = identify_first(&clients).await?;
+        Ok(Self {
+            cluster_id,
+            server: server.into(),
+            v2_api: None,
+            clients,
+            current: current.into(),
+            users: UserPoller::default(),
+            lease_times: LeaseTimes::default(),
+            reporter,
+        })
     }
 
     pub fn of_v2(api: Box<dyn V2Api>, cluster_id: u64, reporter: Arc<dyn Reporter>) -> Self {
@@ -255,6 +252,25 @@ impl Source {
         tokio::select! {
             Err::<Infallible, _>(error) = read => error,
             () = out.closed() => reader_ended(),
+        }
+    }
+}
+
+/// Returns the number of the first endpoint that responds, and its response. The next endpoint is tried beside a slow
+/// one, because a member that is cut off from the others responds only after the whole timeout.
+async fn identify_first(clients: &[Client]) -> Result<(usize, (Server, u64)), Status> {
+    let mut untried = clients.iter().enumerate();
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = Status::invalid_argument("no endpoint is given");
+    loop {
+        let next = untried.next();
+        attempts.extend(next.map(|(number, client)| async move { (number, identify(client).await) }));
+        match tokio::time::timeout(NEXT_ENDPOINT_DELAY, attempts.next()).await {
+            Ok(Some((number, Ok(identity)))) => return Ok((number, identity)),
+            Ok(Some((_, Err(status)))) if is_transient(&status) => failure = status,
+            Ok(Some((_, Err(status)))) => return Err(status),
+            Ok(None) => return Err(failure),
+            Err(_) => {}
         }
     }
 }

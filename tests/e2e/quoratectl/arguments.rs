@@ -3,11 +3,14 @@
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
+use quorate_kit::Cluster;
+use quorate_kit::cluster::LIMIT;
 use quorate_kit::tls::Material;
 use quorate_kit::wait::until;
 
 use super::{call_with_input, fails, ok, printed, program};
-use crate::support::{TestDir, start};
+use crate::concurrency;
+use crate::support::{TestDir, binary, start};
 
 #[test]
 fn an_unusable_endpoint_does_not_hide_the_others() {
@@ -133,4 +136,28 @@ fn health_is_checked_at_all_endpoints_at_once() {
     until("the second check", Duration::from_secs(60), || silent[1].accept().ok());
     running.kill().unwrap();
     running.wait().unwrap();
+}
+
+#[test]
+fn a_first_endpoint_that_is_cut_off_is_passed_over() {
+    let _permit = concurrency::shared();
+    let mut cluster = Cluster::of(&binary()).members(3).with_links().start();
+    let endpoints = format!("--endpoints={}", cluster.endpoints());
+    ok(&[&endpoints, "put", "key", "old"]);
+    cluster.wait_equal();
+    let lose_leader = |cluster: &mut Cluster, member| {
+        until("a member to lose its leader", LIMIT, || {
+            cluster.status(member).filter(|status| status.leader == 0)
+        })
+    };
+    cluster.links().isolate(0);
+    cluster.wait_leader_without(&[0]);
+    lose_leader(&mut cluster, 0);
+    for _ in 0..5 {
+        ok(&[&endpoints, "put", "other", "new"]);
+        assert_eq!(ok(&[&endpoints, "get", "other"]), "other\nnew\n");
+    }
+    cluster.links().isolate(1);
+    (1..3).for_each(|member| _ = lose_leader(&mut cluster, member));
+    assert_eq!(ok(&[&endpoints, "get", "key", "--consistency=s"]), "key\nold\n");
 }
