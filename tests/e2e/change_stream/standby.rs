@@ -591,3 +591,55 @@ fn malformed_and_repeated_steps_change_nothing() {
     );
     assert_eq!(db.put("k", "1", 0), 4);
 }
+
+#[test]
+fn a_standby_gets_a_limit_and_is_promoted_while_a_member_is_absent() {
+    let dir = TestDir::new();
+    let source = start(&dir);
+    let mut standby = Cluster::of(&binary()).members(3).start();
+    let line = format!(
+        "standby run --from={} --endpoints={}",
+        url(&source),
+        standby.endpoints()
+    );
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("following");
+    // Members forget the feature levels of the others when they restart.
+    standby.kill_all();
+    (0..2).for_each(|member| standby[member].relaunch());
+    (0..2).for_each(|member| standby[member].wait_ready());
+    ok(
+        &dir,
+        &format!("limit prefix /app/ --keys=10 --endpoints={}", url(&source)),
+    );
+    let revision = Db::of(&source).put("later", "1", 0);
+    Db::of(&standby[0]).wait_for_revision(revision);
+    let endpoint = format!("--endpoints={}", url(&standby[0]));
+    assert_has(&ok(&dir, &format!("limit list {endpoint}")), &["/app/"]);
+    ok(
+        &dir,
+        &format!("standby promote --from={} --stop-writes {endpoint}", url(&source)),
+    );
+    run.ends(true);
+}
+
+#[test]
+fn a_promotion_does_not_wait_for_a_member_of_the_source_that_is_cut_off() {
+    let dir = TestDir::new();
+    let mut source = Cluster::of(&binary()).members(3).with_links().start();
+    let standby = start(&dir);
+    // With this timeout, the test's patience ends before that of a command which waits for the first endpoint.
+    let both = format!(
+        "--from={} --endpoints={} --command-timeout=10m",
+        source.endpoints(),
+        url(&standby)
+    );
+    source.links().isolate(0);
+    let leader = source.wait_leader_without(&[0]);
+    let mut run = Tool::spawn(dir.path(), &format!("standby run {both}"));
+    run.wait_for("following");
+    let revision = Db::of(&source[leader]).put("last", "1", 0);
+    ok(&dir, &format!("standby promote {both} --stop-writes"));
+    assert_eq!(Db::of(&standby).revision(), revision);
+    run.ends(true);
+}

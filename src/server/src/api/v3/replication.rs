@@ -6,7 +6,7 @@ use crate::{access, hanging_disks, standby};
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
-use quorate_store::command::{CUTOVERS_KNOWN, Command, STANDBYS_KNOWN, level_of};
+use quorate_store::command::{CUTOVERS_KNOWN, Command, LIMITS_KNOWN, STANDBYS_KNOWN, level_of};
 use quorate_store::{FEED_PART_BYTES, Feed, FeedStart};
 use quorate_types::error::transport;
 use quorate_types::proto::quorate::replicate::Step;
@@ -69,6 +69,10 @@ pub async fn replicate(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
         Some(Step::Part(part)) => {
             member.check_size(request.encoded_len(), &principal)?;
             member.check_quota(part.data.len() as u64).await?;
+        }
+        // A later raise needs all members running, so the source's first limit or a cutover would depend on that.
+        Some(Step::Begin(_)) if member.node.can_reach_level(LIMITS_KNOWN) => {
+            member.reach_level(LIMITS_KNOWN).await?;
         }
         Some(_) => {}
     }
