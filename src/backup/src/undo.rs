@@ -176,12 +176,19 @@ impl Past {
         // What makes room comes first, so that no step exceeds a quota into which the result fits.
         wanted.sort_by_cached_key(|one| self.keys.get(&one.key).map(|stored| stored.length >= one.length));
         let mut rest = &mut wanted[..];
-        let mut ops_max = TXN_OPS_MAX;
+        let mut ops_accepted = TXN_OPS_MAX;
+        let mut ops_max = ops_accepted;
         let mut written = 0;
         while !rest.is_empty() {
             let txn = self.txn(&rest[..ops_max.min(rest.len())])?;
             let count = txn.success.len();
-            let response = client.send(txn).await.map_err(|status| {
+            let response = client.send(txn).await;
+            if count > 1 && response.as_ref().is_err_and(is_too_large) {
+                ops_accepted = count / 2;
+                ops_max = ops_accepted;
+                continue;
+            }
+            let response = response.map_err(|status| {
                 let mut advice = format!("{written} keys were put back. Run this command again for the rest");
                 if status.is(quorate_types::Error::NoSpace) {
                     advice += ", once there is room: `quoratectl status` shows what is full";
@@ -190,7 +197,7 @@ impl Past {
             })?;
             if response.succeeded {
                 written += count;
-                ops_max = TXN_OPS_MAX.min(ops_max * 2);
+                ops_max = ops_accepted.min(ops_max * 2);
             } else if count == 1 {
                 rest[0].action = Action::Skip(Reason::Busy);
             } else {
@@ -223,6 +230,13 @@ impl Past {
         }
         Ok(txn)
     }
+}
+
+/// Whether a transaction exceeds the member's `--max-txn-ops` or `--max-request-bytes`.
+fn is_too_large(status: &Status) -> bool {
+    status.is(quorate_types::Error::TooManyOps)
+        || status.is(quorate_types::Error::RequestTooLarge)
+        || status.message().starts_with("grpc: received message larger than max")
 }
 
 fn unreadable(status: Status) -> Error {

@@ -222,6 +222,25 @@ fn an_undo_puts_one_prefix_back() {
 }
 
 #[test]
+fn an_undo_fits_lowered_limits() {
+    for flag in ["--max-txn-ops=8", "--max-request-bytes=50000"] {
+        let dir = TestDir::new();
+        let node = Node::start(config(&dir, binary()).flag(flag));
+        let db = Db::of(&node);
+        let endpoints = format!("--endpoints={}", url(&node));
+        for number in 0..70 {
+            db.put(&format!("/app/{number}"), &"v".repeat(10_000), 0);
+        }
+        let revision = db.revision();
+        ok(&dir, &format!("{RUN} --once {endpoints}"));
+        db.send(delete("/app/", "/app0"));
+        let undo = format!("backup undo --prefix=/app/ --revision={revision} {endpoints}");
+        assert_has(&ok(&dir, &undo), &["put 70 keys back"]);
+        assert_eq!(db.keys(0).len(), 70);
+    }
+}
+
+#[test]
 fn an_undo_leaves_locks_alone_and_finishes_beside_a_busy_key() {
     let dir = TestDir::new();
     let node = start(&dir);
