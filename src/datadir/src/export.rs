@@ -13,7 +13,7 @@ use quorate_raft::offline::{last_entry, replay};
 use quorate_store::{Applier, Error, Image, Store};
 use quorate_types::proto::etcdserverpb::AlarmType;
 use quorate_types::proto::quorate::{Ancestry, TableRecord};
-use quorate_types::{Revision, version};
+use quorate_types::{Revision, limits, version};
 use quorate_wal::Wal;
 
 use crate::scratch::Scratch;
@@ -130,7 +130,8 @@ pub(crate) fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()
     write_file(store, V2::Included, |_| (), out)
 }
 
-/// [`write_to`] for a member of etcd. The v2 data are left out, because etcd would carry them along without updating them.
+/// [`write_to`] for a member of etcd. The v2 data and the tenant limits are left out, because etcd would carry them along
+/// without updating them, and they would return with the next switch.
 pub(crate) fn write_for_etcd(
     store: &Store,
     adjust: impl FnOnce(&mut Tables),
@@ -138,6 +139,9 @@ pub(crate) fn write_for_etcd(
 ) -> anyhow::Result<()> {
     let adjust = |tables: &mut Tables| {
         suit_every_etcd(tables);
+        tables
+            .auth
+            .retain(|(bucket, key, _)| [&bucket[..], b"/", key].concat() != limits::RECORD);
         adjust(tables);
     };
     write_file(store, V2::LeftOut, adjust, out)

@@ -189,6 +189,10 @@ fn the_way_back_refuses_a_member_whose_last_write_is_undecided() {
     undecided.abort();
     let (is_done, printed) = to_etcd(node, &[]);
     assert!(!is_done && printed.contains("nothing was changed"), "{printed}");
+    assert!(
+        printed.contains("If they are not, stop them, add --force-new-cluster"),
+        "{printed}"
+    );
     assert!(to_etcd(node, &["--force-new-cluster"]).0);
     launch_as(node, &Binary::oracle());
     node.wait_ready();

@@ -11,8 +11,8 @@ use quorate_kit::{Binary, Config, Node, http, requires, wait};
 use serde_json::Value;
 
 use super::{Seen, assert_etcd_fails, files, launch_as, revert, switch, to_etcd};
-use crate::concurrency;
 use crate::support::{TestDir, binary, noise, put_at};
+use crate::{concurrency, quoratectl};
 
 fn start_etcd(etcd: &Binary, dir: &TestDir, flags: &[&str]) -> Node {
     let config = Config::new(etcd.clone(), dir.path())
@@ -279,6 +279,23 @@ fn the_way_back_finds_a_log_inside_the_member_under_any_name() {
         node.wait_ready();
         assert_eq!(Seen::at(&node), before, "{name}");
     }
+}
+
+#[test]
+fn tenant_limits_do_not_return_from_etcd() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let mut node = Node::start(Config::new(binary(), dir.path()));
+    let endpoint = format!("--endpoints={}", node.config.client_url());
+    quoratectl::ok(&[&endpoint, "limit", "prefix", "/app/", "--keys=1"]);
+    node.terminate();
+    revert(&node);
+    launch_as(&mut node, &Binary::oracle());
+    node.wait_ready();
+    quoratectl::ok(&[&endpoint, "put", "/app/first", "1"]);
+    switch(&mut node);
+    node.wait_ready();
+    quoratectl::ok(&[&endpoint, "put", "/app/second", "2"]);
 }
 
 #[test]

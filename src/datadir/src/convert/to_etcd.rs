@@ -141,7 +141,9 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
         writes == 0,
         "this member stopped before it learned whether its last {writes} log entries were committed, so nothing was \
          changed. If a majority still has Quorate's data, stop the clients, start those members, stop them again, and \
-         repeat this. Otherwise: {ADD_AGAIN}. If no other member is left, add --force-new-cluster"
+         repeat this. Otherwise, if the other members are a majority without this one: {ADD_AGAIN}. If they are not, \
+         stop them, add --force-new-cluster here, and add them again with empty directories. That loses the writes \
+         that this member lacks, so use the member that stopped last"
     );
     ensure!(
         store.standby().is_none_or(|standby| standby.is_complete),
