@@ -8,7 +8,8 @@ use quorate_kit::wait::until;
 use quorate_kit::{Config, Node, requires};
 
 use crate::concurrency;
-use crate::support::{TestDir, binary};
+use crate::mounts::Freezable;
+use crate::support::{self, TestDir, binary};
 
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -151,6 +152,38 @@ fn a_member_without_its_disk_or_removed_waits_until_it_is_added_again() {
     // The second time it had data, of which one copy is kept.
     assert!(nodes[2].config.data_dir().join("member.removed/store.redb").exists());
     assert!(!nodes[0].config.data_dir().join("member.removed").exists());
+}
+
+/// A supervisor restarts only a process that has failed.
+#[test]
+fn a_removed_member_whose_disk_hangs_fails_and_waits_after_its_restart() {
+    requires!(Etcd34, Mounts, program("fsfreeze"));
+    let dir = TestDir::new();
+    let volume = dir.path().join("volume");
+    std::fs::create_dir(&volume).unwrap();
+    let disk = Freezable::mount(&dir.path().join("image"), &volume, 400);
+    let mut nodes = members(&dir, 3, 3, Peers::Plain);
+    let own_flags = [
+        format!("--data-dir={}/data", volume.display()),
+        "--leader-priority=0".to_owned(),
+    ];
+    nodes[2].config.extra.extend(own_flags);
+    nodes.iter_mut().for_each(Node::relaunch);
+    serve_together(&mut nodes, "first");
+    let id = id_of(&nodes[0], "m2");
+    until("another member to lead", WAIT_TIMEOUT, || {
+        (support::metric(&nodes[2], "etcd_server_is_leader") == 0.0).then_some(())
+    });
+    disk.freeze();
+    change(&nodes[0], &["member", "remove", &id]);
+    until("the shutdown to time out", WAIT_TIMEOUT, || {
+        let log = std::fs::read_to_string(nodes[2].config.log_file()).unwrap();
+        log.contains("shutdown timed out; exiting now").then_some(())
+    });
+    disk.thaw();
+    assert_eq!(nodes[2].wait_exit(WAIT_TIMEOUT).code(), Some(1));
+    nodes[2].relaunch();
+    wait_for_log(&nodes[2], "does not list this member");
 }
 
 /// Two of three members are a quorum, but the third one has all data.

@@ -196,7 +196,8 @@ fn start(
     };
     // Without a member there is no leadership to transfer and no pending request. The next start recovers from the log.
     if let Some(member) = member {
-        shutdown::shut_down(&member, &frontend, &ended, runtime, telemetry);
+        let is_auto = config.initial_cluster_state == ClusterState::Auto;
+        shutdown::shut_down(&member, &frontend, &ended, is_auto, runtime, telemetry);
         if let Err(error) = copy.finish(&config.data_dir, member.node.log_first()) {
             warn!(
                 error = format!("{error:#}"),

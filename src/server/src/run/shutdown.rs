@@ -28,12 +28,13 @@ pub(super) fn shut_down(
     member: &Member,
     frontend: &Frontend,
     ended: &StopReason,
+    is_auto: bool,
     runtime: &Runtime,
     telemetry: &Telemetry,
 ) {
     let Frontend { ports, waiters, .. } = frontend;
     let started = Instant::now();
-    start_shutdown_watchdog(telemetry, ended.clone());
+    start_shutdown_watchdog(telemetry, ended.clone(), is_auto);
     if let StopReason::Removed = ended {
         // Lets the MemberRemove calls return that wait for this member to leave.
         member.node.leave();
@@ -65,7 +66,7 @@ pub(super) fn shut_down(
 
 /// Exits the process at [`SHUTDOWN_TIMEOUT`] if it still runs then, because a call to a hanging disk cannot be
 /// interrupted.
-fn start_shutdown_watchdog(telemetry: &Telemetry, ended: StopReason) {
+fn start_shutdown_watchdog(telemetry: &Telemetry, ended: StopReason, is_auto: bool) {
     let telemetry = telemetry.clone();
     let watch = move || {
         std::thread::sleep(SHUTDOWN_TIMEOUT);
@@ -79,9 +80,11 @@ fn start_shutdown_watchdog(telemetry: &Telemetry, ended: StopReason) {
                 exit_by_signal(signal);
                 std::process::exit(0)
             }
-            StopReason::Removed => std::process::exit(0),
+            StopReason::Removed if !is_auto => std::process::exit(0),
             // Then a supervisor starts it again.
-            StopReason::Fatal(_) | StopReason::RolledBack | StopReason::Restart => std::process::exit(1),
+            StopReason::Removed | StopReason::Fatal(_) | StopReason::RolledBack | StopReason::Restart => {
+                std::process::exit(1)
+            }
         }
     };
     if let Err(error) = std::thread::Builder::new().name("end".into()).spawn(watch) {
