@@ -161,6 +161,21 @@ impl<'a> Cluster<'a> {
         member.is_learner || has_quorum && voting.any(|voter| self.has_consistent_data(voter))
     }
 
+    /// Whether the others are a quorum without this member, even after the loss of those whose claims are being deleted.
+    pub fn may_scale_down(&self, member: &Member) -> bool {
+        let others = self.voters().filter(|voter| voter.id != member.id);
+        let lasting = others
+            .clone()
+            .filter(|voter| self.votes(voter) && !self.is_claim_deleted(voter));
+        self.may_remove(member) && (member.is_learner || lasting.count() >= majority(others.count()))
+    }
+
+    /// Whether the member's data last only as long as its pod.
+    pub fn is_claim_deleted(&self, member: &Member) -> bool {
+        let claim = self.slot(member).and_then(|slot| slot.claim.as_ref());
+        claim.is_some_and(|claim| claim.is_deleting)
+    }
+
     /// Whether the other voters that count are a quorum while this member restarts. If the user wants no more than two
     /// members, a restart costs a pause in any case.
     pub fn may_restart(&self, member: &Member, counts: impl Fn(&Self, &Member) -> bool) -> bool {

@@ -96,6 +96,16 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
             let text = format!("{serving} of {} voters serve", voters.count());
             (true, "QuorumServes", text)
         }
+        State::ScaledToZero
+            if world
+                .slots
+                .values()
+                .flat_map(|slot| &slot.claim)
+                .all(|claim| claim.is_deleting) =>
+        {
+            let text = "0 members are wanted, so the cluster is stopped. It has no volumes, and so no data";
+            (false, "Hibernates", text.to_owned())
+        }
         State::ScaledToZero => {
             let text =
                 "0 members are wanted, so the cluster is stopped. Its volumes are kept: scale up to start it again";

@@ -144,6 +144,11 @@ fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
             Some((cluster, member)) if !cluster.is_steady(member) => {
                 Some(("CatchesUp", "has not caught up with the leader".to_owned()))
             }
+            Some((cluster, member)) if cluster.is_claim_deleted(member) => {
+                let text = "has a claim that is being deleted, so it loses its data when its pod ends. Once at least three \
+                            members serve, delete the pod, and the controller replaces the member";
+                Some(("ClaimDeleted", text.to_owned()))
+            }
             _ => None,
         },
     }

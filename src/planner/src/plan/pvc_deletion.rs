@@ -48,7 +48,9 @@ pub(super) fn delete(cluster: &Cluster<'_>) -> Option<Action> {
     let (ordinal, claim) = world.idle_claims().find(|(ordinal, claim)| {
         ordinal.0 < world.deletes_below && claim.leaves.as_ref() == Some(history) && cluster.at(*ordinal).is_none()
     })?;
-    let has_copy = cluster.voters().any(|voter| cluster.is_steady(voter));
+    let has_copy = cluster
+        .voters()
+        .any(|voter| cluster.is_steady(voter) && !cluster.is_claim_deleted(voter));
     has_copy.then(|| Action::DiscardClaim {
         ordinal,
         uid: claim.uid.clone(),

@@ -14,7 +14,14 @@ pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
     }
     // A pod on a Node that is not ready can't be replaced before the Node is back.
     let is_within_reach = |pod: &Pod| pod.unready_node().is_none();
-    let pods: Vec<_> = old_pods(world).filter(|(_, pod)| is_within_reach(pod)).collect();
+    // Only the user may end a pod that takes its member's data along.
+    let keeps_data = |ordinal: Ordinal| {
+        cluster
+            .at(ordinal)
+            .is_none_or(|member| !cluster.is_claim_deleted(member))
+    };
+    let pods = old_pods(world).filter(|(ordinal, pod)| is_within_reach(pod) && keeps_data(*ordinal));
+    let pods: Vec<_> = pods.collect();
     let serves_nothing = |(ordinal, pod): &&(Ordinal, &Pod)| cluster.at(*ordinal).is_none() || pod.is_down();
     if let Some((ordinal, pod)) = pods.iter().find(serves_nothing) {
         return Some(delete(*ordinal, pod));

@@ -32,7 +32,7 @@ pub(super) fn down(cluster: &Cluster<'_>) -> Option<Action> {
         return (world.replicas > desired.0).then(|| to(world, desired.0)).flatten();
     }
     surplus.sort_by_key(|member| (!member.is_learner, std::cmp::Reverse(member.ordinal)));
-    let member = surplus.into_iter().find(|member| cluster.may_remove(member))?;
+    let member = surplus.into_iter().find(|member| cluster.may_scale_down(member))?;
     let remove = super::pvc_deletion::mark(cluster, member).unwrap_or(Action::Remove(member.id));
     if cluster.leader != Some(member.id) {
         return Some(remove);

@@ -65,7 +65,24 @@ fn candidates(world: &World, placement: &Placement) -> Vec<Ordinal> {
     ordinals
 }
 
+/// A pod that fails with the newest template, while others still have an older one. The switch would restart them all.
+fn failed_rollout(world: &World) -> Option<Ordinal> {
+    let pods = (0..world.desired()).map(Ordinal);
+    let mut pods = pods.filter_map(|ordinal| Some((ordinal, pod(world, ordinal)?)));
+    let has_old_pod = pods.clone().any(|(_, pod)| !pod.is_current && !pod.is_down());
+    let (failed, _) = pods.find(|(_, pod)| pod.is_current && pod.has_crashed)?;
+    has_old_pod.then_some(failed)
+}
+
 fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
+    if let Some(failed) = failed_rollout(world) {
+        let text = format!(
+            "waits until {} runs, because all pods would restart with the template on which it crashes: revert the \
+             last change",
+            world.pod_name(failed)
+        );
+        return Step::working(Pending, "WaitsForPod", text);
+    }
     status.pod = candidates(world, &restore.placement).first().copied();
     let wanted = match (status.pod, &restore.placement) {
         (Some(pod), _) => return staging(world, pod, None),

@@ -117,3 +117,15 @@ fn no_voter_restarts_while_the_leader_is_unknown() {
     let unclear = old(2).reports(0, MemberState::Unresponsive);
     assert_eq!(decide(&unclear), None, "one of two voters names a leader");
 }
+
+#[test]
+fn a_member_whose_claim_is_deleted_is_neither_restarted_nor_relied_on() {
+    let deleted = |world: World| world.with(|world| world.slot(0).claim.as_mut().unwrap().is_deleting = true);
+    assert_eq!(decide(&deleted(old(1))), None);
+    assert_eq!(decide(&deleted(healthy(3)).owned(1)), None);
+    assert_eq!(decide(&deleted(healthy(5)).owned(3)), Some(Action::Remove(id(4))));
+    let shown = format!("{:?}", crate::plan::conditions(&deleted(healthy(1)), None));
+    assert!(shown.contains("ClaimDeleted"), "{shown}");
+    let shown = format!("{:?}", crate::plan::conditions(&deleted(healthy(1)).owned(0), None));
+    assert!(shown.contains("no volumes"), "{shown}");
+}

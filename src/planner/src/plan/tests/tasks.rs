@@ -93,3 +93,20 @@ fn a_switch_names_the_node_that_keeps_a_pod_from_stopping() {
     let message = &plan(&world).updates[0].progress.message;
     assert!(message.contains("kubectl taint node node-0 "), "{message}");
 }
+
+#[test]
+fn a_restore_waits_for_a_rollout_that_crashes() {
+    let mut world = awaiting_restore().scaled(2).waits(1);
+    world.slot(1).contents = world.slot(0).contents.clone();
+    world.tasks.all.push(restore());
+    world.pod(1).phase = Phase::Pending;
+    world.pod(1).has_crashed = true;
+    let message = |world: &World| plan(world).updates[0].progress.message.clone();
+    assert!(message(&world).starts_with("restoring"), "{}", message(&world));
+    world.pod(0).is_current = false;
+    assert!(
+        message(&world).contains("revert the last change"),
+        "{}",
+        message(&world)
+    );
+}
