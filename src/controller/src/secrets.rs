@@ -97,11 +97,8 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
             let names = own_names(&cluster.name);
             let read = read(namespace, &names).await?;
             // A cluster that was a release of the chart keeps its certificates, which have one CA.
-            let is_of_chart = |secret: &Secret| {
-                ownership::is_part_of(secret, &cluster.name)
-                    && !ownership::is_managed(secret, &cluster.name)
-                    && !secret.annotations().contains_key(names::CERT_MANAGER)
-            };
+            let is_of_chart =
+                |secret: &Secret| is_generated(secret, &cluster.name) && !ownership::is_managed(secret, &cluster.name);
             let [ca, peer_ca, ..] = &names;
             let settings = Settings {
                 extra_hosts: &cluster.extra_hosts(),
@@ -142,6 +139,11 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
         Some(invalid) => Err(CertificateError::Other(invalid).into()),
         None => Ok(()),
     }
+}
+
+/// Whether the controller or the chart's Job has issued the certificate in this Secret.
+pub fn is_generated(secret: &Secret, cluster: &str) -> bool {
+    ownership::is_part_of(secret, cluster) && !secret.annotations().contains_key(names::CERT_MANAGER)
 }
 
 /// The Secrets of a `QuorateCluster` whose certificates the controller issues.

@@ -124,13 +124,29 @@ impl User {
             };
         }
         let name = format!("{}-quorate", self.name);
-        let read = secrets::read(&self.namespace, &[name.clone(), format!("{cluster}-ca")]).await?;
+        let ca_name = format!("{cluster}-ca");
+        let names = [name.clone(), ca_name.clone(), layout.client_secret.clone()];
+        let read = secrets::read(&self.namespace, &names).await?;
         let is_own = |secret: &Secret| secret_metadata::is_own(secret, user);
         if let Some(foreign) = read.get(&name).filter(|secret| !is_own(secret)) {
             return Ok(Some(Progress::stalled(
                 "NameTaken",
                 NameConflict::by(foreign).to_string(),
             )));
+        }
+        let is_issued = |secret: &Secret| secrets::is_generated(secret, cluster);
+        let has_lost_ca = read.get(&layout.client_secret).is_some_and(is_issued) && !read.contains_key(&ca_name);
+        if has_lost_ca && layout.client_mode == ClientMode::MutualTls && !read.contains_key(&name) {
+            // Without a new key to pin, only this revokes the certificate of the deleted Secret.
+            let deleted = match member {
+                Ok(member) => member.delete_user(&self.name).await.map_err(|error| error.to_string()),
+                Err(cause) => Err(cause),
+            };
+            if let Err(cause) = deleted {
+                return waits(&cause);
+            }
+            let text = format!("the Secret {ca_name} is missing, so this user has no certificate and no access");
+            return Ok(Some(Progress::stalled("CertificateFault", text)));
         }
         let desired = match self.entries(&name, layout, &root, &secrets::found(&read, is_own)) {
             Ok(desired) => desired,

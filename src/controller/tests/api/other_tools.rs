@@ -106,6 +106,25 @@ async fn a_secret_has_the_metadata_of_its_template_also_after_a_revocation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_revocation_without_the_ca_deletes_the_user() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    fixture.create(
+        "QuorateUser",
+        "quorateusers",
+        "shop",
+        json!({ "permissions": [{ "prefix": "/shop/" }] }),
+    );
+    pass(60).await;
+    fixture.api.remove("secrets", "kv-ca");
+    fixture.api.remove("secrets", "shop-quorate");
+    pass(60).await;
+    assert!(fixture.pods.changes().contains(&"delete user shop".to_owned()));
+    assert!(fixture.api.get("secrets", "shop-quorate").is_none());
+    let progress = fixture.progress("quorateusers", "shop");
+    assert!(progress.contains("CertificateFault"), "{progress}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backup_blocks_no_drain_and_rests_with_its_cluster() {
     let (fixture, _controller) = Fixture::serving(1).await;
     let backup = json!({ "store": { "claim": "b" } });
