@@ -50,6 +50,12 @@ pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
         survey.state.revision
     ));
     trial.warnings().iter().for_each(|warning| report.note(warning));
+    if config.enable_v2 && trial.content.is_auth_enabled {
+        report.note(
+            "unlike etcd, Quorate applies v3 authentication to the v2 API: v2 clients need a v2 user, or the password \
+             of a v3 user with the role root",
+        );
+    }
     if let Err(error) = conversion::check_settings(config, &survey) {
         report.obstacle(format_args!("{error:#}"));
     }

@@ -124,3 +124,21 @@ fn a_sole_member_need_not_trust_its_own_peer_certificate() {
     config.extra.push(format!("--initial-advertise-peer-urls={url}"));
     Rehearsal::of(&Node::start(config), &[]).assert_passed();
 }
+
+#[test]
+fn v2_clients_learn_that_they_will_need_a_login() {
+    requires!(Etcd(5));
+    let _permit = concurrency::shared();
+    let mut cluster = Cluster::of(&etcd(5).etcd).with_logins().flag("--enable-v2").start();
+    let warns = |cluster: &Cluster| {
+        let rehearsal = Rehearsal::of(&cluster[0], &[]);
+        rehearsal.assert_passed();
+        rehearsal.printed.contains("v2 clients need")
+    };
+    assert!(!warns(&cluster));
+    cluster.enable_auth();
+    // A restart makes etcd commit that to its database.
+    cluster[0].terminate();
+    cluster[0].restart();
+    assert!(warns(&cluster));
+}
