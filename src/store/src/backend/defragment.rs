@@ -25,6 +25,9 @@ use super::snapshot_format::StreamRow;
 use super::values::Form;
 use crate::yielding::Yielding;
 
+/// The memory that a row takes besides its own bytes until the copy has committed it.
+const ROW_OVERHEAD_BYTES: usize = 256;
+
 /// The changes of commits other than added rows. Superfluous entries do no harm, because the current values are read
 /// from the commit that is copied.
 #[derive(Debug, Default)]
@@ -153,7 +156,7 @@ impl DefragmentCopy {
             image.each_row(Bound::Excluded(self.copied), |id, meta, value| {
                 let value = value.map(|value| value.sealed);
                 let len = meta.len() + value.map_or(0, <[u8]>::len);
-                bytes += len;
+                bytes += len + ROW_OVERHEAD_BYTES;
                 yielding.pass(len);
                 rows.push(StreamRow {
                     id,
