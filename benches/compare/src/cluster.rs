@@ -17,6 +17,7 @@ use crate::node::{ClusterSettings, InitialCluster, Node, NodeLayout, Stop};
 use crate::program::Program;
 use crate::sites;
 use crate::tls::TlsMaterial;
+use crate::volume::OPERATIONS_PER_SEC;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -151,7 +152,9 @@ impl Cluster {
     /// Limits the volumes of the present members and of later ones.
     pub fn limit_volumes(&mut self) -> anyhow::Result<()> {
         self.settings.are_volumes_limited = true;
-        self.nodes.iter().try_for_each(|node| node.volume()?.limit())
+        self.nodes
+            .iter()
+            .try_for_each(|node| node.volume()?.limit(OPERATIONS_PER_SEC))
     }
 
     pub fn nodes(&self) -> &[Node] {

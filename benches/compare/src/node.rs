@@ -19,7 +19,7 @@ use crate::program::Program;
 use crate::sites::PeerPorts;
 use crate::slow_disk::{SlowDisk, Wrapper};
 use crate::tls::TlsMaterial;
-use crate::volume::Volume;
+use crate::volume::{OPERATIONS_PER_SEC, Volume};
 
 /// How long a server may take to respond after its start. It reads a large file completely first.
 const START_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -79,7 +79,7 @@ impl NodeLayout {
         let volume = settings.volume_bytes.map(|bytes| Volume::create(dir.path(), bytes));
         let volume = volume.transpose()?;
         if settings.are_volumes_limited {
-            volume.iter().try_for_each(Volume::limit)?;
+            volume.iter().try_for_each(|volume| volume.limit(OPERATIONS_PER_SEC))?;
         }
         Ok(Self {
             name,

@@ -11,7 +11,8 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-const OPERATIONS_PER_SEC: u64 = 3_000;
+/// What a cloud volume has by default.
+pub const OPERATIONS_PER_SEC: u64 = 3_000;
 const BYTES_PER_SEC: u64 = 125_000_000;
 
 /// Cloud volumes count up to 256 KiB as one operation. The readahead is the kernel's default for them.
@@ -91,10 +92,10 @@ impl Volume {
         ["sh".into(), "-c".into(), script.into(), self.group.clone().into()]
     }
 
-    pub fn limit(&self) -> anyhow::Result<()> {
+    pub fn limit(&self, operations_per_sec: u64) -> anyhow::Result<()> {
         let device = &self.device;
         for way in ["read", "write"] {
-            for (unit, most) in [("iops", OPERATIONS_PER_SEC), ("bps", BYTES_PER_SEC)] {
+            for (unit, most) in [("iops", operations_per_sec), ("bps", BYTES_PER_SEC)] {
                 if has_groups_v1() {
                     let file = format!("blkio.throttle.{way}_{unit}_device");
                     write(&self.group.join(file), &format!("{device} {most}"))?;

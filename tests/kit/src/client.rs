@@ -26,6 +26,7 @@ const ATTEMPTS: usize = 100;
 const PAUSE: Duration = Duration::from_millis(25);
 const LIMIT: Duration = Duration::from_secs(10);
 
+const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
 pub const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -50,6 +51,15 @@ pub struct User {
     pub password: &'static str,
 }
 
+impl User {
+    fn request(self) -> AuthenticateRequest {
+        AuthenticateRequest {
+            name: self.name.into(),
+            password: self.password.into(),
+        }
+    }
+}
+
 /// A client of several endpoints. Clones are cheap: they share the connections and the turn on the endpoints.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -58,6 +68,14 @@ pub struct Client {
     limit: Duration,
     retries: bool,
     token: Option<String>,
+    login: Option<Arc<Login>>,
+}
+
+/// The user as whom a client logs in again, and the token of its last such login.
+#[derive(Debug)]
+struct Login {
+    user: User,
+    token: RwLock<Option<String>>,
 }
 
 impl Client {
@@ -69,6 +87,7 @@ impl Client {
             limit: LIMIT,
             retries: true,
             token: None,
+            login: None,
         }
     }
 
@@ -93,17 +112,33 @@ impl Client {
     /// Sends this token with every request, or none.
     pub fn with_token(mut self, token: Option<&str>) -> Self {
         self.token = token.map(str::to_owned);
+        self.login = None;
         self
+    }
+
+    /// Logs in as `user` and repeats the request when a member refuses the token, as etcd's client does.
+    pub fn logging_in_as(mut self, user: User) -> Self {
+        let token = RwLock::default();
+        self.login = Some(Arc::new(Login { user, token }));
+        self
+    }
+
+    /// Replaces the token of this client and its clones. Returns false if that fails, or without [`Self::logging_in_as`].
+    pub async fn log_in_again(&self) -> bool {
+        let Some(login) = &self.login else { return false };
+        let anonymous = self.clone().with_token(None);
+        let request = login.user.request();
+        let response = anonymous.attempt(AUTHENTICATE, &request, Retry::IfNotProcessed);
+        let Ok(AuthenticateResponse { token, .. }) = response.await else {
+            return false;
+        };
+        *login.token.write().unwrap_or_else(PoisonError::into_inner) = Some(token);
+        true
     }
 
     /// Returns a new token of `user`.
     pub async fn log_in(&self, user: User) -> Result<String, Status> {
-        let request = AuthenticateRequest {
-            name: user.name.into(),
-            password: user.password.into(),
-        };
-        let path = "/etcdserverpb.Auth/Authenticate";
-        let response: AuthenticateResponse = self.call(path, &request, Retry::IfUnavailable).await?;
+        let response: AuthenticateResponse = self.call(AUTHENTICATE, &user.request(), Retry::IfUnavailable).await?;
         Ok(response.token)
     }
 
@@ -168,7 +203,9 @@ impl Client {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
             };
-            if retry != Retry::IfUnavailable || !is_unavailable(&status) || attempt == ATTEMPTS {
+            let has_new_token = status.code() == Code::Unauthenticated && self.log_in_again().await;
+            let may_retry = has_new_token || retry == Retry::IfUnavailable && is_unavailable(&status);
+            if !may_retry || attempt == ATTEMPTS {
                 return Err(status);
             }
             if attempt % (self.len() / 2 + 1) == 0 {
@@ -197,10 +234,12 @@ impl Client {
     }
 
     /// The endpoint whose turn it is.
-    pub(crate) fn next(&self) -> Rpc {
+    pub fn next(&self) -> Rpc {
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let rpc = &endpoints[self.turn.fetch_add(1, Ordering::Relaxed) % endpoints.len()];
-        match &self.token {
+        let renewed =
+            (self.login.as_ref()).and_then(|login| login.token.read().unwrap_or_else(PoisonError::into_inner).clone());
+        match renewed.as_ref().or(self.token.as_ref()) {
             Some(token) => rpc.with_token(token),
             None => rpc.clone(),
         }

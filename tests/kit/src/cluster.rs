@@ -70,11 +70,12 @@ impl Cluster {
         let place = ClusterDir::new(options.in_memory);
         let material =
             |wanted: bool, name: &str| wanted.then(|| Material::create(&place.path().join("tls").join(name)));
+        let (clients, peers) = options.certificates.clone().unzip();
         let mut cluster = Self {
             nodes: Vec::new(),
             links: options.links.then(Links::new),
-            client_tls: material(options.client_tls, "clients"),
-            peer_tls: material(options.peer_tls, "peers"),
+            client_tls: clients.or_else(|| material(options.client_tls, "clients")),
+            peer_tls: peers.or_else(|| material(options.peer_tls, "peers")),
             removed: BTreeSet::new(),
             connections: HashMap::new(),
             token: None,

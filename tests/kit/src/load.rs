@@ -80,6 +80,7 @@ pub struct Load {
     timeout: Duration,
     retries: bool,
     kubernetes: bool,
+    logs_in_again: bool,
     /// Root's token, if the cluster has authentication.
     root_token: Option<String>,
     /// The token of [`USER`], once the load has logged in.
@@ -187,6 +188,7 @@ impl Load {
             timeout: Duration::from_secs(3),
             retries: false,
             kubernetes: false,
+            logs_in_again: false,
             root_token: None,
             token: None,
             seed: std::env::var(SEED)
@@ -235,6 +237,12 @@ impl Load {
     /// and compactions. Nothing else may need the cluster's history, not even another load.
     pub fn kubernetes(mut self) -> Self {
         self.kubernetes = true;
+        self
+    }
+
+    /// Lets clients and watchers replace a token that a member refuses. Without this, tokens must outlive the faults.
+    pub fn logging_in_again(mut self) -> Self {
+        self.logs_in_again = true;
         self
     }
 
@@ -321,11 +329,20 @@ impl Load {
     /// A client of all members that starts with the one with number `first`.
     fn client(&self, first: usize) -> Client {
         let members = self.members.iter().cycle().skip(first % self.members.len());
-        Client::new(members.take(self.members.len()).map(Endpoint::rpc).collect()).with_token(self.token.as_deref())
+        self.client_of(members.take(self.members.len()).map(Endpoint::rpc).collect())
     }
 
     fn client_at(&self, member: usize) -> Client {
-        Client::new(vec![self.members[member % self.members.len()].rpc()]).with_token(self.token.as_deref())
+        self.client_of(vec![self.members[member % self.members.len()].rpc()])
+    }
+
+    fn client_of(&self, endpoints: Vec<Rpc>) -> Client {
+        let client = Client::new(endpoints).with_token(self.token.as_deref());
+        if self.logs_in_again {
+            client.logging_in_as(USER)
+        } else {
+            client
+        }
     }
 }
 

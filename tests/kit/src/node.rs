@@ -499,6 +499,12 @@ impl Node {
         self.memory_line("RssAnon:")
     }
 
+    /// The number of open files and sockets.
+    pub fn descriptors(&self) -> u64 {
+        let open = std::fs::read_dir(format!("/proc/{}/fd", self.pid().as_raw_nonzero()));
+        open.unwrap().count() as u64
+    }
+
     /// The number of the process's threads that have this name.
     pub fn threads_named(&self, name: &str) -> usize {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid().as_raw_nonzero())).unwrap();

@@ -114,7 +114,9 @@ impl TlsDialler {
     /// A connection that is not open after `limit` counts as failed.
     pub fn new(files: &ClientFiles, limit: Duration) -> Self {
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(&files.ca).unwrap()).unwrap();
+        for authority in CertificateDer::pem_file_iter(&files.ca).unwrap() {
+            roots.add(authority.unwrap()).unwrap();
+        }
         let pair = &files.client;
         let chain = vec![CertificateDer::from_pem_file(&pair.cert).unwrap()];
         let key = PrivateKeyDer::from_pem_file(&pair.key).unwrap();

@@ -4,11 +4,12 @@ use prost::Message;
 use quorate_types::proto::authpb::{Permission, permission};
 use quorate_types::proto::etcdserverpb as pb;
 
-use super::Cluster;
+use super::{Cluster, LIMIT};
 use crate::background;
 use crate::check::Keys;
 use crate::client::User;
 use crate::load;
+use crate::wait::until;
 
 pub const ROOT: User = User {
     name: "root",
@@ -45,8 +46,16 @@ impl Cluster {
         };
         self.manage("/etcdserverpb.Auth/RoleGrantPermission", grant);
         self.manage("/etcdserverpb.Auth/AuthEnable", pb::AuthEnableRequest {});
-        let client = self.client();
-        let token = background::wait_for(async move { client.log_in(ROOT).await }).unwrap();
+        self.log_in();
+    }
+
+    /// Gives the kit a new token of [`ROOT`], and new connections with the present certificates.
+    pub fn log_in(&mut self) {
+        let client = self.client().with_token(None);
+        let token = until("a login as root", LIMIT, || {
+            let client = client.clone();
+            background::wait_for(async move { client.log_in(ROOT).await }).ok()
+        });
         self.act_with(&token);
         self.root_token = Some(token);
     }

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::Cluster;
 use crate::binary::Binary;
+use crate::tls::Material;
 
 pub(super) const SIZES: RangeInclusive<usize> = 1..=7;
 
@@ -16,6 +17,8 @@ pub struct Options {
     pub(super) in_memory: bool,
     pub(super) client_tls: bool,
     pub(super) peer_tls: bool,
+    /// The given files for the client ports and for the peer ports.
+    pub(super) certificates: Option<(Material, Material)>,
     pub(super) flags: Vec<String>,
     pub(super) flags_of: Vec<(usize, String)>,
 }
@@ -29,6 +32,7 @@ impl Options {
             in_memory: false,
             client_tls: false,
             peer_tls: false,
+            certificates: None,
             flags: Vec::new(),
             flags_of: Vec::new(),
         }
@@ -62,6 +66,12 @@ impl Options {
     /// Mutual TLS between members. Its certificate authority is not the one for clients.
     pub fn with_peer_tls(mut self) -> Self {
         self.peer_tls = true;
+        self
+    }
+
+    /// Mutual TLS on both ports, with files that the kit has not made.
+    pub fn with_certificates(mut self, clients: Material, peers: Material) -> Self {
+        self.certificates = Some((clients, peers));
         self
     }
 

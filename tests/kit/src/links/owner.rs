@@ -3,7 +3,8 @@
 //! `/proc/net/tcp` gives the inode of the dialler's socket. `/proc/PID/fd` shows whether a process has that inode open.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 const ATTEMPTS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(5);
@@ -40,7 +41,7 @@ pub(super) fn of(dialler: SocketAddr, port: u16, members: &[(usize, i32)]) -> Op
 
 /// The inode of the connected socket from `local` to `remote`, both on 127.0.0.1.
 fn inode(local: u16, remote: u16) -> Option<u64> {
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
+    let table = socket_table()?;
     let local = in_table(local);
     let remote = in_table(remote);
     table.lines().find_map(|line| {
@@ -50,6 +51,19 @@ fn inode(local: u16, remote: u16) -> Option<u64> {
         let inode = matches.then(|| columns.nth(6)).flatten()?;
         inode.parse().ok().filter(|inode| *inode != 0)
     })
+}
+
+/// `/proc/net/tcp` as of this call or later. Callers that wait at the same time share one read, because the kernel needs
+/// about 20 ms for each. Five members of etcd dial faster than that while their connections time out.
+fn socket_table() -> Option<Arc<str>> {
+    static LAST: Mutex<Option<(Instant, Arc<str>)>> = Mutex::new(None);
+    let called = Instant::now();
+    let mut last = super::lock(&LAST);
+    if last.as_ref().is_none_or(|(began, _)| *began <= called) {
+        let began = Instant::now();
+        *last = Some((began, std::fs::read_to_string("/proc/net/tcp").ok()?.into()));
+    }
+    last.as_ref().map(|(_, table)| Arc::clone(table))
 }
 
 /// An address on 127.0.0.1 as `/proc/net/tcp` shows it. The kernel prints the IP address as a number in the machine's

@@ -94,7 +94,10 @@ impl Drop for Watching {
 async fn follow(client: Client, log: Arc<Mutex<Log>>) {
     loop {
         match one_stream(&client, &log).await {
-            Interrupted::Broken => tokio::time::sleep(PAUSE).await,
+            Interrupted::Broken => {
+                tokio::time::sleep(PAUSE).await;
+                let _ = tokio::time::timeout(OPEN_TIMEOUT, client.log_in_again()).await;
+            }
             Interrupted::Ended(why) => {
                 lock(&log).ended = Some(why);
                 return;
