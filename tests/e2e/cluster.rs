@@ -7,6 +7,7 @@
 //! - [`deposed_leader`]: reads and keepalives at a leader that is cut off;
 //! - [`stop_wait`]: members that are asked to stop while the others need them;
 //! - [`faults`]: kills, pauses and network faults under a load whose history is checked;
+//!   [`all_apis`]: the same with the v2 API and the gateway;
 //! - [`stale_writes`]: writes whose client gave up while the member was paused or cut off;
 //! - [`slow`]: long round trips and slow syncs; [`slow_minority`]: one member's disk hangs;
 //! - [`snapshots`]: members that lack entries which the leader has purged from its log;
@@ -15,6 +16,7 @@
 //! - [`defrag`]: defragmentation under load;
 //! - [`certificate`]: one self-signed certificate for all members.
 
+mod all_apis;
 mod certificate;
 mod corruption_check;
 mod defrag;
