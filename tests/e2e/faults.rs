@@ -209,10 +209,10 @@ async fn a_store_that_has_filled_its_disk_shrinks_without_a_copy() {
         physical: true,
     };
     let _: CompactionResponse = rpc.unary(COMPACT, &compact).await.unwrap();
-    let refusal = quoratectl::fails(&["defrag", &format!("--endpoints={}", node.config.client_url())]);
-    assert!(refusal.contains("quoratectl defrag --data-dir"), "{refusal}");
 
     node.terminate();
+    // The log may have given a segment back, into which the copy would fit.
+    fill_up(&dir.path().join("ballast"));
     quoratectl::ok(&["defrag", &format!("--data-dir={}", node.config.data_dir().display())]);
     node.restart();
     let rpc = node.rpc();

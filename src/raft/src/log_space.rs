@@ -94,12 +94,19 @@ impl LogSpace {
 
     /// Whether there is space to accept a command of `bytes`.
     pub fn admits(&self, grows_store: bool, bytes: usize, outstanding: usize) -> bool {
-        self.grows() || self.leaves(reserve(grows_store).from_command, outstanding.saturating_add(bytes))
+        let has_space =
+            self.grows() || self.leaves(reserve(grows_store).from_command, outstanding.saturating_add(bytes));
+        // Also here, so that such commands do not share a batch with deletes, which would be refused with them.
+        has_space && !self.is_refused_for_quorum(grows_store)
+    }
+
+    fn is_refused_for_quorum(&self, grows_store: bool) -> bool {
+        grows_store && self.is_quorum_full.load(Ordering::Relaxed)
     }
 
     /// Decides on a batch of `bytes`, with `handed_over` bytes of earlier batches on their way into the log.
     pub fn check_batch(&self, grows_store: bool, bytes: usize, handed_over: usize) -> BatchVerdict {
-        if grows_store && self.is_quorum_full.load(Ordering::Relaxed) {
+        if self.is_refused_for_quorum(grows_store) {
             return BatchVerdict::Refuse;
         }
         if (self.has_backlog)() {

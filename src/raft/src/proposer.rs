@@ -368,6 +368,15 @@ mod tests {
     }
 
     #[test]
+    fn a_full_quorum_admits_only_what_frees_space() {
+        let proposer = proposer(LogSpace::unlimited());
+        proposer.set_quorum_full(true);
+        assert_eq!(proposer.propose(&put(1)).err(), Some(ProposeError::NoSpace));
+        let delete = quorate_types::proto::etcdserverpb::DeleteRangeRequest::single("k");
+        assert!(proposer.propose(&Command::DeleteRange(delete)).is_ok());
+    }
+
+    #[test]
     fn a_reservation_outlives_its_caller_until_the_command_ends() {
         let proposer = proposer(LogSpace::unlimited());
         let memory = Arc::<ReservedMemory>::default();

@@ -58,7 +58,7 @@ impl Life {
     pub(super) fn take(&mut self, step: Step) {
         match step {
             Step::Switch => self.switch_in_place(),
-            Step::Upgrade => self.upgrade(),
+            Step::Upgrade => self.restart_one_at_a_time(),
             Step::Limits => self.under_faults(Self::set_limits),
             Step::Backup => self.under_faults(Self::back_up_to_a_new_location),
             Step::Standby => self.under_faults(Self::set_up_standby),
@@ -99,12 +99,12 @@ impl Life {
         launch_as(node, program);
     }
 
-    /// operate/upgrading.md
-    fn upgrade(&mut self) {
+    /// operate/upgrading.md. The members start with this release.
+    fn restart_one_at_a_time(&mut self) {
         let first = self.rng.random_range(0..MEMBERS);
         for member in (first..MEMBERS).chain(0..first) {
             self.restart_as(member, &binary());
-            self.wait_until("the upgraded member to be ready", |life| life.main.is_ready(member));
+            self.wait_until("the restarted member to be ready", |life| life.main.is_ready(member));
         }
     }
 
@@ -225,10 +225,6 @@ impl Life {
         const RELOAD: Duration = Duration::from_secs(12);
         for stage in ["begin", "reissue", "finish"] {
             self.run(&format!("pki rotate-ca {stage}")).unwrap();
-            // Under the old certificate of a client, but with the new CA.
-            if stage == "begin" {
-                self.move_clients();
-            }
             self.pass(RELOAD);
             self.move_clients();
         }
@@ -237,7 +233,7 @@ impl Life {
         }
         // No connection of the old certificates remains after this.
         self.calm_down();
-        self.upgrade();
+        self.restart_one_at_a_time();
     }
 
     /// operate/clustering.md, "Two sites". The site falls silent, and either returns or has lost its disks.

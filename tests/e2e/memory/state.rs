@@ -271,6 +271,20 @@ async fn a_full_index_restarts_and_shrinks_by_deletes_and_compaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_full_of_small_keys_defragments() {
+    requires!(Procfs);
+    let (limited, mut own) = start();
+    let rpc = own.node.rpc();
+    let keys = fill_v3(&rpc, 0, |number| format!("key/pods/namespace-abc/{number:08}")).await;
+    for _ in 0..3 {
+        let path = "/etcdserverpb.Maintenance/Defragment";
+        let _: pb::DefragmentResponse = rpc.unary(path, &pb::DefragmentRequest {}).await.unwrap();
+        limited.check(&mut own.node);
+    }
+    assert_eq!(count(&rpc).await, keys);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_fills_the_member_can_end() {
     requires!(Procfs);
     let (limited, mut own) = start();

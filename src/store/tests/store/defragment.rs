@@ -200,6 +200,7 @@ fn assert_no_space(refused: Result<(), Error>) {
         "{error:?}"
     );
     assert_eq!(error.status().code, Code::ResourceExhausted);
+    assert!(error.to_string().contains("quoratectl defrag --data-dir"), "{error}");
 }
 
 const NEVER: u64 = 1 << 60;
