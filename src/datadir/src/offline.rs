@@ -15,6 +15,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use quorate_store::backend::disk::FileLocation;
 use quorate_store::backend::{self, Format};
 use quorate_store::{Applier, HashKv, Store};
 
@@ -184,7 +185,7 @@ pub fn defragment(location: &Location) -> anyhow::Result<(u64, u64)> {
         })?;
         let after = match copied {
             Err(quorate_store::Error::NotDefragmented(backend::Error::NoSpaceForCopy)) => {
-                Store::shrink_in_place(path)?;
+                Store::shrink_in_place(&FileLocation::new(path))?;
                 change_store(path, |store| Ok(size(store)))?
             }
             copied => copied?,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use redb::{Builder, CompactionMode, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table};
 
 use super::change::{Applied, RowId, SystemTable};
-use super::disk::{Checksummed, Disk, WaitingDisk, write_format};
+use super::disk::{Checksummed, Disk, HeaderLast, WaitingDisk, write_format};
 use super::error::{Context, Error};
 use super::format::{self, Format};
 use super::shared::Queued;
@@ -91,7 +91,9 @@ pub(super) fn create(disk: WaitingDisk, cache_bytes: usize, format: Format) -> R
 /// Moves the pages in use to the start of a closed file, and cuts off the rest. Each step is a commit, so a crash loses
 /// nothing. On a full disk, the commits use the reserve.
 pub(crate) fn shrink_in_place(disk: Arc<dyn Disk>, cache_bytes: usize) -> Result<(), Error> {
-    let mut db = open(WaitingDisk::new(disk, 0), cache_bytes)?.db;
+    let file = HeaderLast::new(Checksummed::open(WaitingDisk::new(disk, 0))?);
+    let opened = Builder::new().set_cache_size(cache_bytes).create_with_backend(file);
+    let mut db = opened.during("open backend file")?;
     db.compact(CompactionMode::Maximum).during("shrink backend file")?;
     db.close().during("close backend file")
 }

@@ -1,17 +1,15 @@
 //! Defragmentation: gives the space that compaction, deletes and snapshots have freed back to the disk.
 
-use std::path::Path;
-
 use super::Store;
 use crate::backend;
-use crate::backend::disk::{FileLocation, Location};
+use crate::backend::disk::Location;
 use crate::error::Error;
 use crate::state::new_file::Slot;
 
 impl Store {
     /// Shrinks the file of a closed store without a copy, for a disk that has no room for [`Store::defragment`].
-    pub fn shrink_in_place(path: &Path) -> Result<(), Error> {
-        let disk = FileLocation::new(path).current()?.ok_or(backend::Error::Closed)?;
+    pub fn shrink_in_place(location: &dyn Location) -> Result<(), Error> {
+        let disk = location.current()?.ok_or(backend::Error::Closed)?;
         Ok(backend::shrink_in_place(disk, backend::Options::default().cache_bytes)?)
     }
 
