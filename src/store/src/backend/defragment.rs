@@ -25,8 +25,8 @@ use super::snapshot_format::StreamRow;
 use super::values::Form;
 use crate::yielding::Yielding;
 
-/// The memory that a row takes besides its own bytes until the copy has committed it.
-const ROW_OVERHEAD_BYTES: usize = 256;
+/// The rows of one commit of the copy. Until then, a small row takes far more memory than its own bytes.
+const COMMIT_ROWS_MAX: usize = 3_000;
 
 /// The changes of commits other than added rows. Superfluous entries do no harm, because the current values are read
 /// from the commit that is copied.
@@ -156,7 +156,7 @@ impl DefragmentCopy {
             image.each_row(Bound::Excluded(self.copied), |id, meta, value| {
                 let value = value.map(|value| value.sealed);
                 let len = meta.len() + value.map_or(0, <[u8]>::len);
-                bytes += len + ROW_OVERHEAD_BYTES;
+                bytes += len;
                 yielding.pass(len);
                 rows.push(StreamRow {
                     id,
@@ -164,7 +164,7 @@ impl DefragmentCopy {
                     value: value.map(Bytes::copy_from_slice),
                     form: Form::Sealed,
                 });
-                if bytes < self.commit_bytes {
+                if bytes < self.commit_bytes && rows.len() < COMMIT_ROWS_MAX {
                     ControlFlow::Continue(())
                 } else {
                     ControlFlow::Break(())
