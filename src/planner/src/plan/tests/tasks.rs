@@ -97,7 +97,7 @@ fn a_switch_names_the_node_that_keeps_a_pod_from_stopping() {
 #[test]
 fn a_restore_waits_for_a_rollout_that_crashes() {
     let mut world = awaiting_restore().scaled(2).waits(1);
-    world.slot(1).contents = world.slot(0).contents.clone();
+    world.slot(1).contents = world.slot(0).contents;
     world.tasks.all.push(restore());
     world.pod(1).phase = Phase::Pending;
     world.pod(1).has_crashed = true;
