@@ -103,7 +103,7 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
                 .flat_map(|slot| &slot.claim)
                 .all(|claim| claim.is_deleting) =>
         {
-            let text = "0 members are wanted, so the cluster is stopped. It has no volumes, and so no data";
+            let text = "0 members are wanted, so the cluster is stopped. It has no volume claims to keep";
             (false, "Hibernates", text.to_owned())
         }
         State::ScaledToZero => {

@@ -127,5 +127,5 @@ fn a_member_whose_claim_is_deleted_is_neither_restarted_nor_relied_on() {
     let shown = format!("{:?}", crate::plan::conditions(&deleted(healthy(1)), None));
     assert!(shown.contains("ClaimDeleted"), "{shown}");
     let shown = format!("{:?}", crate::plan::conditions(&deleted(healthy(1)).owned(0), None));
-    assert!(shown.contains("no volumes"), "{shown}");
+    assert!(shown.contains("no volume claims"), "{shown}");
 }
