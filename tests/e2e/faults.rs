@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_kit::background::handle;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::wait::{until, until_async};
-use quorate_kit::{Cluster, Config, Node, Stderr, latency, requires};
+use quorate_kit::{Cluster, Config, Node, Rpc, Stderr, latency, requires};
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
@@ -182,25 +182,27 @@ async fn a_burst_at_the_end_of_the_disk_ends_nothing() {
     drop(small);
 }
 
-/// The runbook's way out of a volume that the store itself has filled. Half of the data stay, so no copy fits.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_has_filled_its_disk_shrinks_without_a_copy() {
-    requires!(Mounts);
-    let dir = TestDir::new();
-    let _small = Tmpfs::mount(dir.path(), 320);
-    // With more memory, the queued changes could exceed the store's reserve.
-    let mut node = Node::start(Config::new(binary(), dir.path()).flag("--memory-limit=256MiB"));
-    let rpc = node.rpc();
+/// With more memory, the queued changes could exceed the store's reserve.
+const LITTLE_MEMORY: &str = "--memory-limit=256MiB";
+
+/// Fills the disk with keys below `0/` and `1/` in turn. Returns their value and their number.
+async fn fill_with_keys(rpc: &Rpc) -> (String, usize) {
     let value = noise(500_000);
-    let key = |number: usize| format!("{}/{number}", ["dropped", "kept"][number % 2]);
     let mut written = 0;
-    while put(&rpc, key(written), value.clone()).await.is_ok() {
+    while put(rpc, format!("{}/{written}", written % 2), value.clone())
+        .await
+        .is_ok()
+    {
         written += 1;
     }
-    let dropped = prefix("dropped/");
+    (value, written)
+}
+
+async fn delete_and_compact(rpc: &Rpc, keys: &str) {
+    let keys = prefix(keys);
     let delete = DeleteRangeRequest {
-        key: dropped.key,
-        range_end: dropped.range_end,
+        key: keys.key,
+        range_end: keys.range_end,
         ..DeleteRangeRequest::default()
     };
     let deleted: DeleteRangeResponse = rpc.unary(DELETE, &delete).await.unwrap();
@@ -209,18 +211,80 @@ async fn a_store_that_has_filled_its_disk_shrinks_without_a_copy() {
         physical: true,
     };
     let _: CompactionResponse = rpc.unary(COMPACT, &compact).await.unwrap();
+}
+
+/// The runbook's way out of a volume that the store of a sole member has filled.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_copy_of_a_stopped_member_borrows_the_reserve() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let config = Config::new(binary(), dir.path()).flag(LITTLE_MEMORY);
+    let volume = config.data_dir();
+    std::fs::create_dir(&volume).unwrap();
+    let _small = Tmpfs::mount(&volume, 320);
+    let mut node = Node::start(config);
+    put_at(&node.rpc(), "kept", "value").await;
+    let (value, _) = fill_with_keys(&node.rpc()).await;
+    let data_dir = format!("--data-dir={}", volume.display());
+    let reserve = volume.join("member/store.redb.reserve");
+    let reserve_bytes = || std::fs::metadata(&reserve).unwrap().len();
 
     node.terminate();
-    // The log may have given a segment back, into which the copy would fit.
-    fill_up(&dir.path().join("ballast"));
-    quoratectl::ok(&["defrag", &format!("--data-dir={}", node.config.data_dir().display())]);
+    // The log may have given a segment back, into which a copy would fit.
+    fill_up(&volume.join("ballast"));
+    let before = reserve_bytes();
+    let refusal = quoratectl::fails(&["defrag", &data_dir]);
+    assert!(refusal.contains("nothing was changed"), "{refusal}");
+    assert!(
+        before > 0 && reserve_bytes() == before,
+        "{} of {before}",
+        reserve_bytes()
+    );
+
     node.restart();
-    let rpc = node.rpc();
-    put_at(&rpc, "after", value.clone()).await;
-    for number in 0..written {
-        let found = get(&rpc, key(number)).await.unwrap().kvs;
-        let is_kept = number % 2 == 1;
-        assert_eq!(found.iter().any(|pair| pair.value == value), is_kept, "{}", key(number));
+    delete_and_compact(&node.rpc(), "0/").await;
+    delete_and_compact(&node.rpc(), "1/").await;
+    node.terminate();
+    fill_up(&volume.join("more ballast"));
+    quoratectl::ok(&["defrag", &data_dir]);
+    node.restart();
+    put_at(&node.rpc(), "after", value).await;
+    assert_eq!(get(&node.rpc(), "kept").await.unwrap().kvs[0].value, "value");
+}
+
+/// The runbook's way out for a cluster. Half of the data stay, so no copy fits.
+#[test]
+fn members_that_have_filled_their_disks_are_replaced_in_turn() {
+    requires!(Mounts);
+    let dirs = [TestDir::new(), TestDir::new(), TestDir::new()];
+    let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), 320));
+    let data_dir = |member: usize| dirs[member % 3].path().join("data");
+    // As on a volume of a real size, the log no longer has all writes.
+    let mut options = Cluster::of(&binary())
+        .members(3)
+        .flag(LITTLE_MEMORY)
+        .flag("--snapshot-count=10")
+        .flag("--snapshot-catchup-entries=10");
+    for member in 0..6 {
+        options = options.flag_of(member, &format!("--data-dir={}", data_dir(member).display()));
+    }
+    let mut cluster = options.start();
+    let rpc = cluster[0].rpc();
+    let (value, written) = handle().block_on(fill_with_keys(&rpc));
+    handle().block_on(delete_and_compact(&rpc, "0/"));
+
+    for member in 0..3 {
+        cluster.remove(member);
+        cluster[member].kill();
+        std::fs::remove_dir_all(data_dir(member)).unwrap();
+        cluster.grow();
+        cluster.wait_equal();
+    }
+    let rpc = cluster[5].rpc();
+    handle().block_on(put_at(&rpc, "after", value.clone()));
+    for number in (1..written).step_by(2) {
+        let found = handle().block_on(get(&rpc, format!("1/{number}"))).unwrap();
+        assert!(found.kvs[0].value == value, "{number}");
     }
 }
 

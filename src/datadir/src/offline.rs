@@ -13,11 +13,12 @@ mod sole_member;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use quorate_store::backend::disk::FileLocation;
-use quorate_store::backend::{self, Format};
-use quorate_store::{Applier, HashKv, Store};
+use quorate_store::backend::Format;
+use quorate_store::backend::disk::{FileLocation, Location as _};
+use quorate_store::{Applier, HashKv, Options, Store};
 
 use crate::dir::{Paths, REPAIRING, entries, is_log_file};
 use crate::overlay::Overlay;
@@ -158,7 +159,7 @@ pub(crate) fn sync_dir(dir: &Path) -> anyhow::Result<()> {
 
 /// Opens a store without changing its file.
 pub(crate) fn open_on_overlay(file: Overlay, check_all: bool) -> Result<(Store, Applier), quorate_store::Error> {
-    let mut options = quorate_store::Options {
+    let mut options = Options {
         background_compaction: false,
         ..Default::default()
     };
@@ -178,50 +179,62 @@ pub fn hash(location: &Location, revision: i64) -> anyhow::Result<HashKv> {
 
 /// Gives the free space of the store back to the disk. Returns its size before and after.
 pub fn defragment(location: &Location) -> anyhow::Result<(u64, u64)> {
-    with_locked_store(location, |path| {
-        let size = |store: &Store| store.sizes().total_bytes;
-        let (before, copied) = change_store(path, |store| {
-            Ok((size(store), store.defragment().map(|()| size(store))))
-        })?;
-        let after = match copied {
-            Err(quorate_store::Error::NotDefragmented(backend::Error::NoSpaceForCopy)) => {
-                Store::shrink_in_place(&FileLocation::new(path))?;
-                change_store(path, |store| Ok(size(store)))?
-            }
-            copied => copied?,
-        };
-        Ok((before, after))
+    change_store(location, |store| {
+        let before = store.sizes().total_bytes;
+        store.defragment()?;
+        Ok((before, store.sizes().total_bytes))
     })
 }
 
 /// Rewrites the store in format 1, which release 0.4 opens. Returns its new size, or `None` if it had that format.
 pub fn downgrade(location: &Location) -> anyhow::Result<Option<u64>> {
-    let rewrite = |store: &Store| {
+    change_store(location, |store| {
         if store.format() == Format::WholeValues {
             return Ok(None);
         }
         store.set_format(Format::WholeValues);
         store.defragment()?;
         Ok(Some(store.sizes().total_bytes))
-    };
-    with_locked_store(location, |path| change_store(path, rewrite))
+    })
 }
 
-/// `change` gets the path of the store's file.
-fn with_locked_store<T>(location: &Location, change: impl FnOnce(&Path) -> anyhow::Result<T>) -> anyhow::Result<T> {
+fn change_store<T>(location: &Location, change: impl FnOnce(&Store) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let paths = location.stopped()?;
     paths.record()?;
     // The lock is held until the new file has its owner, because a supervisor may start the member at any moment.
     let locked = keeping_owner(&paths, || {
         Ok(DataDir::open(&location.data_dir, location.wal_dir.as_deref())?)
     })?;
-    keeping_owner(&paths, || change(&locked.store()))
+    keeping_owner(&paths, || {
+        let path = locked.store();
+        lending_reserve(&path, |options| {
+            let (store, applier) =
+                Store::open(&path, options, Box::new(())).with_context(|| format!("open {}", path.display()))?;
+            let changed = change(&store)?;
+            applier.close()?;
+            Ok(changed)
+        })
+    })
 }
 
-fn change_store<T>(path: &Path, change: impl FnOnce(&Store) -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let (store, applier) = Store::open(path, quorate_store::Options::default(), Box::new(()))
-        .with_context(|| format!("open {}", path.display()))?;
-    let changed = change(&store)?;
-    applier.close()?;
-    Ok(changed)
+/// Lets a copy of the store use the space of its reserve, which a stopped member does not need. `work` gets the options
+/// of a store without a reserve.
+fn lending_reserve<T>(path: &Path, work: impl FnOnce(Options) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let location = FileLocation::new(path);
+    let mut reserve_bytes = 0;
+    if let Some(disk) = location.current()? {
+        reserve_bytes = disk.reserved();
+        disk.reserve(0).context("release the reserve")?;
+    }
+    let mut options = Options::default();
+    options.backend.reserve_bytes = 0;
+    let result = work(options);
+    // Otherwise the log could take that space at the next start. The file that was dropped is freed gradually.
+    if let Ok(Some(disk)) = location.current() {
+        let deadline = Instant::now() + Duration::from_secs(5);
+        while disk.reserve(reserve_bytes).is_err() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+    result
 }

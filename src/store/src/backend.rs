@@ -57,7 +57,6 @@ pub use self::change::{Applied, Change, Encode, Record, Row, RowId, SystemTable,
 use self::committer::Committer;
 #[cfg(any(test, feature = "testing"))]
 pub use self::corrupt_value::corrupt_value;
-pub(crate) use self::database::shrink_in_place;
 use self::database::{CommitMetadata, Opened};
 pub(crate) use self::defragment::Adopt;
 use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};

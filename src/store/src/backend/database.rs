@@ -4,12 +4,11 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use redb::{Builder, CompactionMode, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table};
+use redb::{Builder, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table};
 
 use super::change::{Applied, RowId, SystemTable};
-use super::disk::{Checksummed, Disk, HeaderLast, WaitingDisk, write_format};
+use super::disk::{Checksummed, WaitingDisk, write_format};
 use super::error::{Context, Error};
 use super::format::{self, Format};
 use super::shared::Queued;
@@ -86,16 +85,6 @@ pub(super) fn create(disk: WaitingDisk, cache_bytes: usize, format: Format) -> R
     let mut opened = open(disk.clone(), cache_bytes)?;
     raise_format(&disk, &mut opened.metadata, format)?;
     Ok(opened)
-}
-
-/// Moves the pages in use to the start of a closed file, and cuts off the rest. Each step is a commit, so a crash loses
-/// nothing. On a full disk, the commits use the reserve.
-pub(crate) fn shrink_in_place(disk: Arc<dyn Disk>, cache_bytes: usize) -> Result<(), Error> {
-    let file = HeaderLast::new(Checksummed::open(WaitingDisk::new(disk, 0))?);
-    let opened = Builder::new().set_cache_size(cache_bytes).create_with_backend(file);
-    let mut db = opened.during("open backend file")?;
-    db.compact(CompactionMode::Maximum).during("shrink backend file")?;
-    db.close().during("close backend file")
 }
 
 /// Makes later commits write this format, unless the file has a higher one. The superblock is changed first, so that no

@@ -17,7 +17,6 @@
 mod checksummed;
 mod direct_writer;
 mod file;
-mod header_last;
 mod layout;
 
 use std::io;
@@ -32,7 +31,6 @@ use super::Error;
 pub(super) use checksummed::{Checksummed, write_format};
 pub(super) use direct_writer::DirectWriter;
 pub use file::{FileDisk, FileLocation, UnnamedLocation};
-pub(super) use header_last::HeaderLast;
 
 /// One growing array of bytes with a reserve of space beside it.
 pub trait Disk: std::fmt::Debug + Send + Sync + 'static {

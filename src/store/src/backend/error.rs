@@ -52,8 +52,8 @@ pub enum Error {
     AheadOfLog,
     /// The current file has priority on a full disk.
     #[error(
-        "not enough disk space for a second copy of the backend file; nothing was changed. To shrink the file \
-         without a copy, stop the member and run `quoratectl defrag --data-dir=DIRECTORY`"
+        "not enough disk space for a second copy of the backend file; nothing was changed. Enlarge the volume, or \
+         replace the member, because a new one copies only the live data (see QuorateVolumeFull in the runbook)"
     )]
     NoSpaceForCopy,
     /// A received snapshot has replaced this file.

@@ -2,17 +2,10 @@
 
 use super::Store;
 use crate::backend;
-use crate::backend::disk::Location;
 use crate::error::Error;
 use crate::state::new_file::Slot;
 
 impl Store {
-    /// Shrinks the file of a closed store without a copy, for a disk that has no room for [`Store::defragment`].
-    pub fn shrink_in_place(location: &dyn Location) -> Result<(), Error> {
-        let disk = location.current()?.ok_or(backend::Error::Closed)?;
-        Ok(backend::shrink_in_place(disk, backend::Options::default().cache_bytes)?)
-    }
-
     /// Copies the live data to a new file, which then replaces the current one. Reads, applies and commits go on
     /// meanwhile. The copy takes time, and disk space for both files. Only one defragmentation runs at a time, and it
     /// aborts for an incoming snapshot, which brings a new file anyway. An error changes nothing, unless the store has

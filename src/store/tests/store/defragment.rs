@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::Bytes;
 use quorate_store::backend::{self, Applied};
 use quorate_store::command::Command;
-use quorate_store::testing::{ALL_CASES, Fail, MemDisk, MemLocation, Replay, Rng};
+use quorate_store::testing::{Fail, MemDisk, MemLocation, Rng};
 use quorate_store::{Applier, Error, Store};
 use quorate_types::Code;
 use quorate_types::proto::etcdserverpb::{self as pb};
@@ -193,48 +193,6 @@ fn crash_at_each_defrag_step_keeps_revision() {
     swap.survives_power_loss();
 }
 
-#[test]
-fn shrinking_in_place_survives_power_loss_at_each_write() {
-    let location = MemLocation::default();
-    let (store, mut applier, mut workload, _) = populated(&location);
-    // The rows that stay lie behind those that go, so they must move.
-    for (key, count) in [("dropped", 60), ("kept", 6)] {
-        for number in 0..count {
-            let value = Rng(number).bytes(10_000);
-            workload.apply(&mut applier, put(format!("{key}/{number}"), value));
-        }
-        store.flush().unwrap();
-    }
-    let delete = pb::DeleteRangeRequest {
-        key: "dropped/".into(),
-        range_end: "dropped0".into(),
-        ..Default::default()
-    };
-    workload.apply(&mut applier, Command::DeleteRange(delete));
-    compact(&store, &mut workload, &mut applier);
-    let before = dump(&store);
-    applier.close().unwrap();
-    drop(store);
-
-    let disk = location.disk();
-    let start = disk.start_trace();
-    Store::shrink_in_place(&location).unwrap();
-    assert!(disk.image().len() < start.len() * 2 / 3, "of {}", start.len());
-    let trace = disk.trace();
-    let mut replay = Replay::new(start);
-    for cut in 0..=trace.len() {
-        for survives in ALL_CASES {
-            let image = replay.power_loss(survives, &mut Rng(cut as u64));
-            let (store, _) = open_in(&MemLocation::with(MemDisk::with_image(image)));
-            assert_eq!(dump(&store), before, "cut at {cut} of {}, {survives:?}", trace.len());
-            if !replay.has_unsynced() {
-                break;
-            }
-        }
-        trace.get(cut).into_iter().for_each(|op| replay.step(op));
-    }
-}
-
 fn assert_no_space(refused: Result<(), Error>) {
     let error = refused.unwrap_err();
     assert!(
@@ -242,7 +200,6 @@ fn assert_no_space(refused: Result<(), Error>) {
         "{error:?}"
     );
     assert_eq!(error.status().code, Code::ResourceExhausted);
-    assert!(error.to_string().contains("quoratectl defrag --data-dir"), "{error}");
 }
 
 const NEVER: u64 = 1 << 60;
