@@ -113,6 +113,13 @@ pub struct Slot {
     pub may_be_copy: bool,
 }
 
+impl Slot {
+    /// Whether its data last only as long as its pod.
+    pub fn is_claim_deleted(&self) -> bool {
+        self.claim.as_ref().is_some_and(|claim| claim.is_deleting)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LastEntry {
     pub term: u64,

@@ -172,8 +172,7 @@ impl<'a> Cluster<'a> {
 
     /// Whether the member's data last only as long as its pod.
     pub fn is_claim_deleted(&self, member: &Member) -> bool {
-        let claim = self.slot(member).and_then(|slot| slot.claim.as_ref());
-        claim.is_some_and(|claim| claim.is_deleting)
+        self.slot(member).is_some_and(Slot::is_claim_deleted)
     }
 
     /// Whether the other voters that count are a quorum while this member restarts. If the user wants no more than two

@@ -1,6 +1,7 @@
 //! Describes the problems of members, and their remedies.
 
 use super::cluster::{Cluster, DataFault, State};
+use super::outage::has_no_data;
 use crate::facts::{Alarm, Member, MemberState, Ordinal, Phase, Slot, World};
 
 /// One thing that is not as it should be.
@@ -15,6 +16,10 @@ pub(super) fn summary(problems: &[Problem]) -> String {
 }
 
 pub(super) const MANUAL: &str = "in docs/runbook.md";
+
+/// Said of a pod while no quorum has a copy of its data.
+pub(super) const CLAIM_DELETED: &str = "has a claim that is being deleted, so it loses its data when its pod ends. To keep \
+    them, run 'quoratectl snapshot save' against that pod, and restore the snapshot";
 
 pub(super) const ACCESS_DENIED: &str = "AccessDenied";
 
@@ -95,6 +100,9 @@ fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
     let Some(pod) = &slot.pod else {
         return Some(("NoPod", "has no pod yet".to_owned()));
     };
+    if slot.is_claim_deleted() && cluster.is_none() && !has_no_data(slot) {
+        return Some(("ClaimDeleted", CLAIM_DELETED.to_owned()));
+    }
     if let Some(node) = pod.unready_node() {
         let text = format!(
             "is on Node {0}, which is not ready. If that Node never comes back, let Kubernetes move the pod: 'kubectl \

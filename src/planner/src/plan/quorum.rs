@@ -13,12 +13,13 @@ pub(super) fn regain(world: &World) -> Option<Action> {
 }
 
 /// A pod that can't start from an old template would never see the one that fixes it, because a rolling update waits
-/// for ready pods. It runs no process, so no member is lost with it.
+/// for ready pods. It runs no process, so no member is lost with it, unless its claim goes too.
 fn replace_stuck(world: &World) -> Option<Action> {
     let is_stuck = |pod: &Pod| !pod.is_current && pod.is_down() && (world.rolls_out || pod.is_stuck);
     let mut pods = world
         .slots
         .iter()
+        .filter(|(_, slot)| !slot.is_claim_deleted())
         .filter_map(|(ordinal, slot)| Some((*ordinal, slot.pod.as_ref()?)));
     let (ordinal, pod) = pods.find(|(_, pod)| is_stuck(pod))?;
     Some(Action::DeletePod {

@@ -7,7 +7,7 @@ use crate::facts::tasks::TaskPhase::Pending;
 use crate::facts::tasks::{Backup, CONSENT_MINUTES, Contents, Goal, Task, TaskStatus};
 use crate::facts::{LastEntry, MemberState, Membership, Ordinal, Slot, World};
 use crate::plan::outage::has_no_data;
-use crate::plan::problems::{ACCESS_DENIED, access_denied};
+use crate::plan::problems::{ACCESS_DENIED, CLAIM_DELETED, access_denied};
 use crate::progress::Progress;
 
 pub(super) fn step(
@@ -36,8 +36,13 @@ pub(super) fn step(
         (_, None) => {}
     }
     status.survivors = survivors(world);
-    let mut candidates = status.survivors.iter();
-    let chosen = candidates.find(|(pod, _)| named.is_none_or(|name| name == world.pod_name(*pod)));
+    let is_allowed = |(pod, _): &&(Ordinal, LastEntry)| named.is_none_or(|name| name == world.pod_name(*pod));
+    let mut candidates = status.survivors.iter().filter(is_allowed);
+    // The switch restarts the survivor.
+    let chosen = candidates.clone().find(|(pod, _)| !world.slots[pod].is_claim_deleted());
+    if let (None, Some((pod, _))) = (chosen, candidates.next()) {
+        return refuse("ClaimDeleted", format!("{} {CLAIM_DELETED}", world.pod_name(*pod)));
+    }
     let chosen = chosen.map(|(pod, end)| (*pod, *end, world.slots[pod].contents));
     let Some((pod, end, Contents::Data { id, revision })) = chosen else {
         let text = no_survivor(world, named, &status.survivors);

@@ -4,7 +4,7 @@ use super::consent::{self, Verdict};
 use super::{Step, member_problems, pod, switch};
 use crate::facts::tasks::TaskPhase::{self, Pending, Staging};
 use crate::facts::tasks::{Consent, Goal, JobState, Placement, Restore, Task, TaskStatus};
-use crate::facts::{MemberState, Ordinal, Pod, World};
+use crate::facts::{MemberState, Membership, Ordinal, Pod, Slot, World};
 use crate::plan::TaskAction;
 use crate::progress::Progress;
 
@@ -54,7 +54,7 @@ fn candidates(world: &World, placement: &Placement) -> Vec<Ordinal> {
     let mut ordinals: Vec<_> = (0..world.desired()).map(Ordinal).collect();
     ordinals.retain(|ordinal| {
         let is_allowed = !matches!(placement, Placement::Pod(name) if **name != world.pod_name(*ordinal));
-        is_allowed && pod(world, *ordinal).is_some_and(is_placed)
+        is_allowed && pod(world, *ordinal).is_some_and(is_placed) && !world.slots[ordinal].is_claim_deleted()
     });
     ordinals.sort_by_key(|ordinal| {
         let node = pod(world, *ordinal).and_then(|pod| pod.node.as_ref());
@@ -65,23 +65,25 @@ fn candidates(world: &World, placement: &Placement) -> Vec<Ordinal> {
     ordinals
 }
 
-/// A pod that fails with the newest template, while others still have an older one. The switch would restart them all.
-fn failed_rollout(world: &World) -> Option<Ordinal> {
-    let pods = (0..world.desired()).map(Ordinal);
-    let mut pods = pods.filter_map(|ordinal| Some((ordinal, pod(world, ordinal)?)));
-    let has_old_pod = pods.clone().any(|(_, pod)| !pod.is_current && !pod.is_down());
-    let (failed, _) = pods.find(|(_, pod)| pod.is_current && pod.has_crashed)?;
-    has_old_pod.then_some(failed)
+/// Waits while the switch would restart running members with a template that may not work.
+fn wait_for_rollout(world: &World, phase: TaskPhase) -> Option<Step> {
+    let slots = world.slots.range(..Ordinal(world.desired()));
+    let pods = slots.filter_map(|(_, slot)| Some((slot.pod.as_ref()?, &slot.member_state)));
+    let has_old_pod = pods.clone().any(|(pod, _)| !pod.is_current && !pod.is_down());
+    let mut current = pods.filter(|(pod, _)| pod.is_current);
+    let is_doubtful = match world.table {
+        Membership::Confirmed { .. } => !current.any(|(_, state)| matches!(state, MemberState::Serving(_))),
+        // Without a quorum, no rollout would try the template.
+        _ => current.any(|(pod, _)| pod.has_crashed),
+    };
+    let text = "waits until a pod serves with the newest template, because all pods would restart with it. If none does, \
+                revert the last change";
+    (has_old_pod && is_doubtful).then(|| Step::working(phase, "WaitsForPod", text))
 }
 
 fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
-    if let Some(failed) = failed_rollout(world) {
-        let text = format!(
-            "waits until {} runs, because all pods would restart with the template on which it crashes: revert the \
-             last change",
-            world.pod_name(failed)
-        );
-        return Step::working(Pending, "WaitsForPod", text);
+    if let Some(waiting) = wait_for_rollout(world, Pending) {
+        return waiting;
     }
     status.pod = candidates(world, &restore.placement).first().copied();
     let wanted = match (status.pod, &restore.placement) {
@@ -95,7 +97,7 @@ fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
     Step::working(
         Pending,
         "WaitsForPod",
-        format!("waits until {wanted} is on a Node that is ready"),
+        format!("waits until {wanted} is on a Node that is ready, and has a claim that is not being deleted"),
     )
 }
 
@@ -127,8 +129,8 @@ fn stage(
         let task = task.uid.clone();
         return staging(world, pod, None).with(TaskAction::StartJob { task, pod });
     };
-    let claim = world.slots.get(&pod).and_then(|slot| slot.claim.as_ref());
-    if switch::is_claim_lost(world, pod, job.claim.as_ref()) || claim.is_some_and(|claim| claim.is_deleting) {
+    let is_claim_deleted = world.slots.get(&pod).is_some_and(Slot::is_claim_deleted);
+    if switch::is_claim_lost(world, pod, job.claim.as_ref()) || is_claim_deleted {
         let text = format!("the volume of {} was lost during the restore", world.pod_name(pod));
         return Step::failed("RestoreFailed", text);
     }
@@ -159,7 +161,11 @@ fn stage(
             )
         }
         Verdict::Unverified => "a pod reports the data that are to be replaced".to_owned(),
-        _ => return switch::begin(world, task, Goal::Restore(cluster), pod),
+        _ => {
+            // Again, because the template may have changed during the staging.
+            let waiting = wait_for_rollout(world, Staging);
+            return waiting.unwrap_or_else(|| switch::begin(world, task, Goal::Restore(cluster), pod));
+        }
     };
     Step::working(
         Staging,

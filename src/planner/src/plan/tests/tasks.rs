@@ -1,8 +1,10 @@
 //! What restores and recoveries tell a user who has to act. `tests/model_check` checks their safety.
 
 use super::*;
+use crate::facts::LastEntry;
 use crate::facts::tasks::{
-    Consent, Contents, Goal, NO_CLUSTER, Placement, Request, Restore, Stage, Switch, Task, TaskPhase,
+    Consent, Contents, DataId, Dataset, Goal, Job, JobState, NO_CLUSTER, Placement, Request, Restore, Stage, Switch,
+    Task, TaskPhase,
 };
 use crate::plan::{TaskAction, conditions, plan};
 
@@ -109,4 +111,88 @@ fn a_restore_waits_for_a_rollout_that_crashes() {
         "{}",
         message(&world)
     );
+}
+
+/// Three members, and a restore that may replace their data.
+fn replacing() -> World {
+    let mut world = healthy(3);
+    world.tasks.binding_uid = Some(uid("binding", 0));
+    let data = Dataset {
+        binding: Some(format!("{}/{CLUSTER}/0", uid("binding", 0).0).into()),
+        ..Dataset::default()
+    };
+    let mut task = restore();
+    if let Request::Restore(restore) = &mut task.request {
+        restore.consent = Consent::For(data);
+    }
+    world.tasks.all.push(task);
+    world
+}
+
+#[test]
+fn a_restore_switches_only_to_a_template_that_has_served() {
+    let mut world = replacing();
+    let status = &mut world.tasks.all[0].status;
+    status.phase = TaskPhase::Staging;
+    status.pod = Some(Ordinal(0));
+    world.tasks.jobs.push(Job {
+        uid: uid("job", 0),
+        task: uid("task", 0),
+        pod: Some(Ordinal(0)),
+        claim: Some(uid("claim", 0)),
+        state: JobState::Staged {
+            cluster: ClusterId(0xc2),
+            time: None,
+            replaces_data: true,
+        },
+        is_unschedulable: false,
+    });
+    let switches = |world: &World| matches!(decide(world), Some(Action::Task(TaskAction::Rebind { .. })));
+    world.pod(0).is_current = false;
+    world.pod(1).is_current = false;
+    assert!(switches(&world));
+
+    let mut unschedulable = world.clone().reports(2, MemberState::Unresponsive);
+    unschedulable.pod(2).phase = Phase::Pending;
+    assert!(!switches(&unschedulable));
+
+    world.pod(2).is_current = false;
+    assert_eq!(decide(&world), delete_pod(2), "the rollout tries the template");
+}
+
+#[test]
+fn a_restore_passes_over_a_deleted_claim() {
+    let mut world = replacing();
+    world.slot(0).claim.as_mut().unwrap().is_deleting = true;
+    assert_eq!(plan(&world).updates[0].status.pod, Some(Ordinal(1)));
+}
+
+#[test]
+fn a_recovery_restarts_no_survivor_whose_claim_is_deleted() {
+    let mut world = healthy(5).waits(2).waits(3).waits(4).without_quorum();
+    for survivor in 0..2 {
+        let slot = world.slot(survivor);
+        slot.last_entry = Some(LastEntry { term: 2, index: 9 });
+        slot.contents = Contents::Data {
+            id: DataId {
+                cluster: CLUSTER,
+                lineage: None,
+            },
+            revision: None,
+        };
+    }
+    world.tasks.all.push(task(Request::Recovery {
+        survivor: None,
+        confirm: None,
+    }));
+    let token = |world: &World| plan(world).updates[0].status.confirm_with.clone();
+    world.slot(0).claim.as_mut().unwrap().is_deleting = true;
+    assert_eq!(token(&world).as_deref(), Some("kv-1:2:9"));
+
+    world.slot(1).claim.as_mut().unwrap().is_deleting = true;
+    assert_eq!(token(&world), None);
+    let message = &plan(&world).updates[0].progress.message;
+    assert!(message.contains("snapshot save"), "{message}");
+    let shown = format!("{:?}", conditions(&world, None));
+    assert!(shown.contains("kv-0 has a claim that is being deleted"), "{shown}");
 }
