@@ -151,18 +151,20 @@ impl Facts {
             }
             Trouble::ApplyLags => voter.is_sound(),
             // A slow leader paces the writes. Without that, all slow members would fall behind.
-            Trouble::DiskTooSlow => self.do_without_leaders_disk(target, Voter::keeps_up),
-            // A full leader refuses the writes. Without that, all full members would run out of log and exit.
-            Trouble::DiskFull => self.do_without_leaders_disk(target, |voter| voter.responds && voter.is_sound()),
+            Trouble::DiskTooSlow => {
+                let served = self.served_by(self.leader);
+                voter.keeps_up()
+                    && self.is_quorum(|id, other| id != self.leader && other.keeps_up())
+                    && served.iter().all(|id| self.are_linked(target, *id))
+            }
+            // A full leader refuses all writes, so any majority with space is better off without it. If there is none,
+            // the refusals keep the full members from running out of log.
+            Trouble::DiskFull => {
+                let has_space =
+                    |id, other: &Voter| id != self.leader && other.is_sound() && self.are_linked(target, id);
+                voter.is_sound() && self.is_quorum(|id, other| other.responds && has_space(id, other))
+            }
         }
-    }
-
-    /// Whether `target` and a quorum without the leader are fit, and no member loses its link to the leader.
-    fn do_without_leaders_disk(&self, target: u64, is_fit: impl Fn(&Voter) -> bool) -> bool {
-        let served = self.served_by(self.leader);
-        is_fit(&self.voters[&target])
-            && self.is_quorum(|id, other| id != self.leader && is_fit(other))
-            && served.iter().all(|id| self.are_linked(target, *id))
     }
 
     /// Greater is better.

@@ -105,6 +105,16 @@ fn a_full_leader_stays_unless_a_quorum_has_space() {
 }
 
 #[test]
+fn a_full_leader_hands_over_although_only_it_reaches_all() {
+    let mut facts = healthy(5);
+    facts.trouble = Some(Trouble::DiskFull);
+    for other in 2..=4 {
+        facts.set_link(other, 5, LinkState::Down);
+    }
+    assert_eq!(facts.best(), Some((4, Reason::Trouble(Trouble::DiskFull))));
+}
+
+#[test]
 fn a_priority_does_not_cut_off_the_clients_of_a_hanging_follower() {
     let mut facts = healthy(3);
     facts.voter(2).priority = 2;
