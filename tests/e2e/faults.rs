@@ -234,7 +234,7 @@ async fn the_copy_of_a_stopped_member_borrows_the_reserve() {
     fill_up(&volume.join("ballast"));
     let before = reserve_bytes();
     let refusal = quoratectl::fails(&["defrag", &data_dir]);
-    assert!(refusal.contains("nothing was changed"), "{refusal}");
+    assert_eq!(refusal.matches("nothing was changed").count(), 1, "{refusal}");
     assert!(
         before > 0 && reserve_bytes() == before,
         "{} of {before}",
@@ -259,12 +259,7 @@ fn members_that_have_filled_their_disks_are_replaced_in_turn() {
     let dirs = [TestDir::new(), TestDir::new(), TestDir::new()];
     let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), 320));
     let data_dir = |member: usize| dirs[member % 3].path().join("data");
-    // As on a volume of a real size, the log no longer has all writes.
-    let mut options = Cluster::of(&binary())
-        .members(3)
-        .flag(LITTLE_MEMORY)
-        .flag("--snapshot-count=10")
-        .flag("--snapshot-catchup-entries=10");
+    let mut options = Cluster::of(&binary()).members(3).flag(LITTLE_MEMORY);
     for member in 0..6 {
         options = options.flag_of(member, &format!("--data-dir={}", data_dir(member).display()));
     }

@@ -49,7 +49,15 @@ pub fn evict_from_cache(file: &File) -> io::Result<()> {
 
 /// The space that is left for unprivileged users. `None` if the file system does not report it.
 pub fn free_bytes(path: &Path) -> Option<u64> {
-    let volume = rustix::fs::statvfs(path).ok()?;
+    available(&rustix::fs::statvfs(path).ok()?)
+}
+
+/// Like [`free_bytes`], for the volume of an open file.
+pub fn free_bytes_beside(file: &File) -> Option<u64> {
+    available(&rustix::fs::fstatvfs(file).ok()?)
+}
+
+fn available(volume: &rustix::fs::StatVfs) -> Option<u64> {
     (volume.f_blocks > 0).then(|| volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 

@@ -42,7 +42,7 @@ mod view;
 mod warming;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -214,6 +214,8 @@ impl Backend {
             progress: Condvar::new(),
             current: ArcSwapOption::empty(),
             in_use: AtomicU64::new(size.in_use),
+            room_bytes: AtomicU64::new(0),
+            lacks_room: AtomicBool::new(false),
             queued: AtomicU64::new(0),
         });
         let committer = Committer {
@@ -265,7 +267,7 @@ impl Backend {
         let disk = self.shared.disk.load();
         // A backend without a thread commits on its caller's thread, which must not block until the disk has space.
         if let Worker::Thread(_) = self.worker {
-            disk.wait_for_space();
+            disk.wait_for_space(&self.options.observer);
         }
         disk.replenish();
         warming::start(disk.downgrade(), self.options.warm_bytes);
@@ -480,6 +482,17 @@ impl Backend {
     /// grow.
     pub fn is_full(&self) -> bool {
         self.shared.is_full()
+    }
+
+    /// Sets the bytes that the deletion of all keys would add to the file. Deletes and expiring leases can't be refused
+    /// on a full disk, and only the compaction after them frees space. So they must always fit.
+    pub(crate) fn keep_room_for(&self, tombstone_bytes: u64) {
+        self.shared.room_bytes.store(tombstone_bytes, Ordering::Relaxed);
+    }
+
+    /// Whether the disk had less free space than that after the last commit.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.shared.lacks_room.load(Ordering::Relaxed)
     }
 
     /// The error after which nothing more is made durable, if there was one.

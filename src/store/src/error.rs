@@ -38,7 +38,7 @@ pub enum Error {
     #[error("nothing was defragmented, because a snapshot from another member is replacing the file")]
     SnapshotInProgress,
     #[error("defragmentation failed, and the current file stays in use: {0}")]
-    NotDefragmented(#[source] backend::Error),
+    NotDefragmented(backend::Error),
     /// Only one new file can be written at a time.
     #[error("the file is being defragmented; try again after that")]
     Defragmenting,

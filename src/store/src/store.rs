@@ -319,7 +319,8 @@ impl Store {
 
     /// The disk is short of space. The caller should refuse requests that make the store grow.
     pub fn is_full(&self) -> bool {
-        self.root.current.load().backend.is_full()
+        let shared = self.root.current.load();
+        shared.backend.is_full() || shared.backend.lacks_room()
     }
 
     /// The share of their memory that changes take which are applied and not committed. At 100, apply waits.

@@ -49,8 +49,9 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         let purged = purged.map_or(0, |pos| pos.index);
         let long = last.is_some_and(|last| last.index.saturating_sub(purged) > entries);
         let large = log.appended_bytes() - purged_at > PURGE_AFTER_BYTES;
-        // On a full disk, new entries can only go into purged segments.
-        let short_of_space = !shared.proposer.log_grows();
+        // On a full disk, new entries can only go into purged segments. A full store needs their space too, and a new
+        // member that replayed them would fill its disk in the same way.
+        let short_of_space = !shared.proposer.log_grows() || shared.store.is_full();
         let safe = shared.store.durable().last_but_one.index;
         // A single voter has no followers that need the reserve, and on a full disk the space is needed for writes. The
         // reserve is limited in bytes too, because entries may be large, and a peer that lacks more than that is better

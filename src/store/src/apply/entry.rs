@@ -133,6 +133,9 @@ impl<'s> Step<'s> {
         });
         self.shared.footprint.set_index(&self.mvcc.index);
         self.shared.footprint.set_tables(&self.tables);
+        self.shared
+            .backend
+            .keep_room_for(self.mvcc.index.all_tombstones().file_bytes());
         EntryEffects {
             revision: self.revision,
             compacted: self.mvcc.compacted,

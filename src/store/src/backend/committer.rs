@@ -41,7 +41,7 @@ enum Work {
     Stop,
 }
 
-/// Interval of attempts to restore the reserve of a full disk.
+/// Interval of attempts to restore the reserve of a full disk, and of looks at the free space that deletes need.
 const SPACE_RETRY: Duration = Duration::from_secs(1);
 
 /// A commit that takes this long has mostly waited for its syncs. The next one may be [`SLOW_COMMIT_FACTOR`] times as
@@ -120,7 +120,7 @@ impl Committer {
     /// Sleeps until there is something to do.
     fn next(&self) -> Work {
         let mut control = self.shared.control.lock();
-        let wants_space = control.role == Role::Current && self.shared.is_full();
+        let wants_space = control.role == Role::Current && (self.shared.is_full() || self.room_beyond_reserve() > 0);
         let space_due = wants_space.then(|| Instant::now() + SPACE_RETRY);
         loop {
             let due = self.commit_due(&control);
@@ -296,7 +296,7 @@ impl Committer {
             let before = self.shared.disk.swap(Arc::new(disk));
             before.space().stop_waiting();
             if control.stop.is_none() && self.shared.on_work.is_none() {
-                self.shared.disk.load().wait_for_space();
+                self.shared.disk.load().wait_for_space(&self.options.observer);
             }
         }
         self.shared.disk.load().replenish();
@@ -327,6 +327,20 @@ impl Committer {
     fn look_for_space(&self) {
         if self.shared.is_full() {
             self.shared.disk.load().replenish();
+        }
+        let room = self.room_beyond_reserve();
+        let available = || self.shared.disk.load().disk().available();
+        let lacks_room = room > 0 && available().is_some_and(|available| available < room);
+        self.shared.lacks_room.store(lacks_room, Ordering::Relaxed);
+    }
+
+    /// The free space that deletes and the queued changes need. A quarter of the reserve is theirs, and the rest is for
+    /// writes under way and for compactions. A store without a reserve keeps no room.
+    fn room_beyond_reserve(&self) -> u64 {
+        let needed = self.shared.room_bytes.load(Ordering::Relaxed) + self.shared.queued.load(Ordering::Relaxed);
+        match self.options.reserve_bytes {
+            0 => 0,
+            reserve => needed.saturating_sub(reserve / 4),
         }
     }
 

@@ -9,7 +9,8 @@
 //! space, it releases a piece of the reserve and retries. When the reserve is used up, it blocks the write until there
 //! is space. Only the backend thread writes, so only that thread waits; Views read on. While the reserve is not
 //! complete, the backend counts as full and the store refuses writes that make it grow. So deletes and compaction can
-//! use the rest of the reserve. A failed sync is never retried: the error is returned and is final.
+//! use the rest of the reserve. A store with many keys also keeps free space for their tombstones, see
+//! [`Backend::keep_room_for`](super::Backend::keep_room_for). A failed sync is never retried: the error is returned and is final.
 //!
 //! While a new file is being filled, [`DirectWriter`] stands between WaitingDisk and Disk. It turns many small writes
 //! into few large ones.
@@ -21,12 +22,12 @@ mod layout;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::Error;
+use super::{Error, Observer};
 
 pub(super) use checksummed::{Checksummed, write_format};
 pub(super) use direct_writer::DirectWriter;
@@ -56,6 +57,10 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
     /// Bytes that the array occupies on the disk.
     fn allocated(&self) -> io::Result<u64>;
+    /// The free space of the volume, if it is known.
+    fn available(&self) -> Option<u64> {
+        None
+    }
     /// Current size of the reserve in bytes.
     fn reserved(&self) -> u64;
     /// Changes the reserve to this size. Shrinking it gives space back to the disk.
@@ -77,12 +82,19 @@ pub trait Location: std::fmt::Debug + Send + Sync + 'static {
 }
 
 /// The state of disk space, shared with the handle.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Space {
     full: AtomicBool,
     stalled: AtomicBool,
+    observer: OnceLock<Arc<dyn Observer>>,
     is_stopping: Mutex<bool>,
     stopped: Condvar,
+}
+
+impl std::fmt::Debug for Space {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Space").finish_non_exhaustive()
+    }
 }
 
 impl Space {
@@ -134,7 +146,8 @@ impl WaitingDisk {
     }
 
     /// From now on a write without space waits for it.
-    pub fn wait_for_space(&self) {
+    pub fn wait_for_space(&self, observer: &Arc<dyn Observer>) {
+        self.space.observer.get_or_init(|| observer.clone());
         self.space.resume_waiting();
     }
 
@@ -167,7 +180,10 @@ impl WaitingDisk {
                         self.disk.reserve(reserved.saturating_sub(bytes.max(RELEASE_BYTES)))?;
                         continue;
                     }
-                    self.space.stalled.store(true, Ordering::Release);
+                    let was_stalled = self.space.stalled.swap(true, Ordering::AcqRel);
+                    if let Some(observer) = self.space.observer.get().filter(|_| !was_stalled) {
+                        observer.stalled();
+                    }
                     let mut is_stopping = self.space.is_stopping.lock();
                     if *is_stopping {
                         return Err(error);

@@ -11,6 +11,8 @@ pub trait Observer: Send + Sync + 'static {
     fn compacted(&self, _slice: CompactionSlice) {}
     /// All compacted rows are handed to the backend for removal. `took` is the time since the first slice.
     fn compaction_ended(&self, _took: Duration) {}
+    /// The reserve is used up, and a commit begins to wait for space.
+    fn stalled(&self) {}
     /// Called once, at the first failure. Nothing is made durable afterwards, so the process should exit.
     fn fatal(&self, _error: &Error) {}
 }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -62,6 +62,9 @@ pub(super) struct Shared {
     pub current: ArcSwapOption<Published>,
     /// Bytes that live rows and records need in the file, as of the last commit.
     pub in_use: AtomicU64,
+    /// See [`super::Backend::keep_room_for`].
+    pub room_bytes: AtomicU64,
+    pub lacks_room: AtomicBool,
     /// Bytes by which the file will grow when everything queued is committed. Atomic, because every write request reads
     /// it and must not wait for the lock.
     pub queued: AtomicU64,

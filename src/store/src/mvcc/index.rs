@@ -42,7 +42,8 @@ pub struct Index {
     /// Each leaf by a lower bound of its keys. The first leaf's bound is the empty key.
     leaves: BTreeMap<Box<[u8]>, Leaf>,
     keys: usize,
-    live: usize,
+    /// The number of the live keys, and their bytes.
+    live: Tombstones,
     /// See [`Index::heap_bytes`].
     bytes: usize,
     /// See [`Index::tally`].
@@ -55,7 +56,7 @@ impl Default for Index {
         Self {
             leaves: BTreeMap::from([(Box::default(), Leaf::default())]),
             keys: 0,
-            live: 0,
+            live: Tombstones::default(),
             bytes: slot_bytes(b""),
             tracked: PrefixMap::default(),
             tombstones: Tombstones::default(),
@@ -66,6 +67,11 @@ impl Default for Index {
 impl Index {
     /// Keys that exist at the newest revision.
     pub fn live_keys(&self) -> usize {
+        self.live.count as usize
+    }
+
+    /// Those that the deletion of all keys would add.
+    pub fn all_tombstones(&self) -> Tombstones {
         self.live
     }
 
@@ -150,8 +156,14 @@ impl Index {
             Some(grown) => self.bytes += grown,
             None => self.insert(key, version),
         }
-        self.live += usize::from(old.is_none());
-        count_change(&mut self.tracked, &mut self.tombstones, key, old, Some(version));
+        count_change(
+            &mut self.live,
+            &mut self.tracked,
+            &mut self.tombstones,
+            key,
+            old,
+            Some(version),
+        );
         (version, old)
     }
 
@@ -179,8 +191,14 @@ impl Index {
         {
             let inserted = Inserted::new(leaf, leaf.len(), key, version);
             self.account(inserted);
-            self.live += usize::from(!version.is_tombstone());
-            return count_change(&mut self.tracked, &mut self.tombstones, key, None, version.live());
+            return count_change(
+                &mut self.live,
+                &mut self.tracked,
+                &mut self.tombstones,
+                key,
+                None,
+                version.live(),
+            );
         }
         let leaf = self.leaf_of_mut(key);
         let found = leaf.find(key);
@@ -189,8 +207,14 @@ impl Index {
             Some(grown) => self.bytes += grown,
             None => self.insert(key, version),
         }
-        self.live = self.live + usize::from(!version.is_tombstone()) - usize::from(old.is_some());
-        count_change(&mut self.tracked, &mut self.tombstones, key, old, version.live());
+        count_change(
+            &mut self.live,
+            &mut self.tracked,
+            &mut self.tombstones,
+            key,
+            old,
+            version.live(),
+        );
     }
 
     /// Deletes the keys of `range` that exist, and visits at most `visits` keys. Each deletion gets the next
@@ -217,10 +241,16 @@ impl Index {
                     continue;
                 };
                 self.bytes += leaf.record_mut(at).push(Version::tombstone(*id));
-                count_change(&mut self.tracked, &mut self.tombstones, leaf.key(at), Some(old), None);
+                count_change(
+                    &mut self.live,
+                    &mut self.tracked,
+                    &mut self.tombstones,
+                    leaf.key(at),
+                    Some(old),
+                    None,
+                );
                 deleted(leaf.key(at), old, *id);
                 id.sub += 1;
-                self.live -= 1;
             }
             left -= stop.saturating_sub(begin);
             if end < leaf.len() && stop == end {
@@ -456,6 +486,7 @@ impl Inserted {
 }
 
 fn count_change(
+    live: &mut Tombstones,
     tracked: &mut PrefixMap<Tally>,
     tombstones: &mut Tombstones,
     key: &[u8],
@@ -467,10 +498,14 @@ fn count_change(
         tally.add_version(key.len(), old, new);
         is_tracked = true;
     });
-    match (old, new) {
-        (None, Some(_)) if is_tracked => *tombstones += Tombstones::of_key(key.len()),
-        (Some(_), None) if is_tracked => *tombstones -= Tombstones::of_key(key.len()),
+    let count = |total: &mut Tombstones| match (old, new) {
+        (None, Some(_)) => *total += Tombstones::of_key(key.len()),
+        (Some(_), None) => *total -= Tombstones::of_key(key.len()),
         _ => {}
+    };
+    count(live);
+    if is_tracked {
+        count(tombstones);
     }
 }
 

@@ -341,6 +341,11 @@ impl Disk for MemDisk {
         Ok(self.state().blocks.len() as u64 * BLOCK)
     }
 
+    fn available(&self) -> Option<u64> {
+        let capacity = self.state().capacity?;
+        Some(capacity.saturating_sub(self.used()))
+    }
+
     fn reserved(&self) -> u64 {
         self.state().reserved
     }

@@ -303,6 +303,39 @@ fn a_full_disk_is_not_filled_by_a_copy() {
     store.defragment().unwrap();
 }
 
+/// Tombstones of long keys take far more space than the reserve has.
+#[test]
+fn a_store_that_counts_as_full_has_room_to_delete_all_keys() {
+    let location = MemLocation::default();
+    let mut options = options();
+    options.backend.reserve_bytes = 1 << 20;
+    let (store, mut applier) = Store::open_in(Box::new(location.clone()), options, Box::new(())).unwrap();
+    let mut workload = Workload::new(6);
+    workload.found(&mut applier, 7);
+    let disk = location.disk();
+    disk.set_capacity(disk.used() + (8 << 20));
+    let mut written = 0;
+    while !store.is_full() {
+        for _ in 0..100 {
+            workload.apply(&mut applier, put(format!("k{written:0500}"), vec![]));
+            written += 1;
+        }
+        store.flush().unwrap();
+    }
+    assert!(written * 500 > 2 << 20, "{written} keys");
+    // A commit without space would wait for ever.
+    let capacity = disk.used() + backend::disk::Disk::available(&disk).unwrap();
+    disk.set_capacity(u64::MAX);
+    let delete = pb::DeleteRangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        ..Default::default()
+    };
+    workload.apply(&mut applier, Command::DeleteRange(delete));
+    store.flush().unwrap();
+    assert!(disk.used() <= capacity, "{} of {capacity} bytes", disk.used());
+}
+
 /// The new file takes over the reserve for a full disk.
 #[test]
 fn the_new_file_has_the_reserve() {

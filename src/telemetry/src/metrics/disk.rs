@@ -119,6 +119,13 @@ impl quorate_store::backend::Observer for Disk {
         self.compaction_last.set(now.try_into().unwrap_or(i64::MAX));
     }
 
+    fn stalled(&self) {
+        warn!(
+            "the store's volume is full and its reserve is used up, so this member can't commit, and soon stops \
+             serving: enlarge the volume, or remove other files from it"
+        );
+    }
+
     fn fatal(&self, error: &quorate_store::backend::Error) {
         // Once redb has read corrupt data, it gives other readers an error that does not name the corruption.
         if error.is_corruption() || matches!(error, quorate_store::backend::Error::Database { .. }) {

@@ -312,6 +312,10 @@ impl Disk for FileDisk {
         Ok(self.file.metadata()?.blocks() * STAT_BLOCK)
     }
 
+    fn available(&self) -> Option<u64> {
+        quorate_os::fs::free_bytes_beside(&self.file)
+    }
+
     fn reserved(&self) -> u64 {
         self.reserved.load(Ordering::Acquire)
     }
