@@ -166,6 +166,13 @@ impl Family {
         text
     }
 
+    /// Whether the lineage called `name` is `ancestor`, or has been restored or forced from it.
+    pub fn descends(&self, name: &str, ancestor: &str) -> bool {
+        let lineage = self.lineages.iter().rfind(|lineage| lineage.name() == name);
+        let mut ancestors = lineage.iter().flat_map(|lineage| &lineage.manifest.ancestors);
+        name == ancestor || ancestors.any(|known| known.name == ancestor)
+    }
+
     /// Names the backed-up writes of a lineage's parent that it has not taken over.
     pub fn left_behind(&self, lineage: &Catalog) -> Option<String> {
         let (name, revision) = lineage.parent()?;

@@ -35,6 +35,8 @@ pub enum Reason {
     LiveLease,
     /// A client has written the key since the comparison.
     Busy,
+    /// The member refuses a transaction with this key alone.
+    TooLarge,
 }
 
 #[derive(Debug)]
@@ -183,8 +185,14 @@ impl Past {
             let txn = self.txn(&rest[..ops_max.min(rest.len())])?;
             let count = txn.success.len();
             let response = client.send(txn).await;
-            if count > 1 && response.as_ref().is_err_and(is_too_large) {
-                ops_accepted = count / 2;
+            if response.as_ref().is_err_and(is_too_large) {
+                if count == 1 {
+                    rest[0].action = Action::Skip(Reason::TooLarge);
+                    rest = &mut rest[1..];
+                    ops_accepted = TXN_OPS_MAX;
+                } else {
+                    ops_accepted = count / 2;
+                }
                 ops_max = ops_accepted;
                 continue;
             }

@@ -241,6 +241,27 @@ fn an_undo_fits_lowered_limits() {
 }
 
 #[test]
+fn an_undo_names_a_value_that_is_too_large_and_puts_the_others_back() {
+    let dir = TestDir::new();
+    let node = Node::start(config(&dir, binary()).flag("--max-request-bytes=50000"));
+    let db = Db::of(&node);
+    let endpoints = format!("--endpoints={}", url(&node));
+    // It fits into a put, but not into a transaction, which names the key twice.
+    let large = format!("/app/b{}", "-".repeat(1000));
+    db.put(&large, &"v".repeat(48_500), 0);
+    db.put("/app/a", "1", 0);
+    let revision = db.put("/app/c", "1", 0);
+    ok(&dir, &format!("{RUN} --once {endpoints}"));
+    db.send(delete("/app/", "/app0"));
+    let undo = format!("backup undo --prefix=/app/ --revision={revision} {endpoints}");
+    assert_has(
+        &fails(&dir, &undo),
+        &["skipped 1 keys, such as /app/b-", "--max-request-bytes"],
+    );
+    assert_eq!(db.keys(0).len(), 2);
+}
+
+#[test]
 fn an_undo_leaves_locks_alone_and_finishes_beside_a_busy_key() {
     let dir = TestDir::new();
     let node = start(&dir);

@@ -65,6 +65,21 @@ fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
     );
 }
 
+/// The flag would also overwrite the keys of locks.
+#[test]
+fn an_undo_to_a_moment_before_a_restore_needs_no_force() {
+    let dir = TestDir::new();
+    let revision = write_and_back_up(&dir, &start(&dir), "good");
+    let restored = restore(&dir, "");
+    write_and_back_up(&dir, &restored, "bad");
+    let endpoint = url(&restored);
+    ok(
+        &dir,
+        &format!("backup undo --prefix= --revision={revision} --endpoints={endpoint}"),
+    );
+    assert_eq!(state(&restored), "good");
+}
+
 #[test]
 fn a_restore_passes_the_revisions_that_an_inexact_import_has_skipped() {
     let dir = TestDir::new();

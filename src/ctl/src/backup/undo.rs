@@ -36,7 +36,7 @@ pub struct Arguments {
     /// Only show the difference
     #[arg(long)]
     dry_run: bool,
-    /// Write even if the backup is of another lineage or has only an earlier state than --time, and keys of live leases too
+    /// Write even if the backup is of an unrelated lineage or has only an earlier state than --time, and keys of live leases too
     #[arg(long)]
     force: bool,
 }
@@ -62,7 +62,7 @@ impl Arguments {
         let mut doubts = Vec::from_iter(self.moment.time.and(replay.warning.clone()));
         let backed_up = catalog.name();
         match serving {
-            Ok(serving) if serving == backed_up => {}
+            Ok(serving) if family.descends(&serving, &backed_up) => {}
             Ok(serving) => doubts.push(format!(
                 "the backup is of cluster {backed_up}, and --endpoints lead to {serving}"
             )),
@@ -119,6 +119,17 @@ impl Arguments {
                     first.key.escape_ascii()
                 ));
             }
+        }
+        let mut too_large = differences
+            .iter()
+            .filter(|one| one.action == Action::Skip(Reason::TooLarge));
+        if let Some(first) = too_large.next() {
+            bail!(
+                "skipped {} keys, such as {}, because they exceed the request limit. Raise --max-request-bytes on the \
+                 members, and run this command again",
+                1 + too_large.count(),
+                first.key.escape_ascii()
+            );
         }
         Ok(())
     }
