@@ -139,9 +139,7 @@ pub(crate) fn write_for_etcd(
 ) -> anyhow::Result<()> {
     let adjust = |tables: &mut Tables| {
         suit_every_etcd(tables);
-        tables
-            .auth
-            .retain(|(bucket, key, _)| [&bucket[..], b"/", key].concat() != limits::RECORD);
+        tables.auth.retain(|(bucket, key, _)| !limits::is_record(bucket, key));
         adjust(tables);
     };
     write_file(store, V2::LeftOut, adjust, out)

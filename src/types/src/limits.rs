@@ -6,6 +6,11 @@ use crate::proto::quorate::Checkpoint;
 /// The name of the limits' record among those of users and roles.
 pub const RECORD: &[u8] = b"auth/quorateLimits";
 
+/// Whether this key of etcd's database holds [`RECORD`].
+pub fn is_record(bucket: &[u8], key: &[u8]) -> bool {
+    [bucket, b"/", key].concat() == RECORD
+}
+
 /// The user whose figures apply to each caller without a figure of its own.
 pub const OTHER_USERS: &[u8] = b"*";
 

@@ -121,6 +121,44 @@ fn each_etcd_starts_on_our_snapshot_renews_leases_and_upgrades() {
     }
 }
 
+#[test]
+fn what_etcd_has_only_carried_along_does_not_return() {
+    requires!(Etcd(5));
+    let dir = TestDir::new();
+    let mut ours = stopped(&dir, "ours");
+    ours.restart();
+    let ctl = |node: &Node, arguments: &[&str]| {
+        let endpoint = format!("--endpoints={}", node.config.client_url());
+        quoratectl::ok(&[arguments, &[endpoint.as_str()]].concat())
+    };
+    let state = |node: &Node| {
+        let has_v2_key = http::get(node.address(), "/v2/keys/old").unwrap().status == 200;
+        (has_v2_key, ctl(node, &["limit", "list"]).contains("/app/"))
+    };
+    ctl(&ours, &["limit", "prefix", "/app/", "--keys=1"]);
+    ctl(&ours, &["put", "/app/first", "1"]);
+    ctl(&ours, &["v2", "set", "/old", "1"]);
+    let snapshot = dir.path().join("snapshot");
+    ctl(&ours, &["snapshot", "save", snapshot.to_str().unwrap()]);
+
+    let mut at_once = stopped(&dir, "at-once");
+    restore(&mut Command::new(etcd(5).etcdutl), &snapshot, &at_once);
+    at_once.restart();
+    assert_eq!(state(&at_once), (true, true), "etcd has never served");
+
+    let mut node = stopped(&dir, "later");
+    restore(&mut Command::new(etcd(5).etcdutl), &snapshot, &node);
+    launch_as(&mut node, &etcd(5).etcd);
+    node.wait_ready();
+    let mut imported = stopped(&dir, "imported");
+    imported.restart();
+    ctl(&imported, &["import", &format!("--from={}", node.config.client_url())]);
+    assert_eq!(state(&imported), (false, false));
+    super::switch(&mut node);
+    node.wait_ready();
+    assert_eq!(state(&node), (false, false));
+}
+
 /// After a restore by etcd 3.4, such a record would stop a new member with the same ID at the upgrade to 3.6.
 #[test]
 fn our_snapshot_names_no_removed_member() {

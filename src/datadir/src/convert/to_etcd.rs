@@ -143,7 +143,7 @@ fn stage(store: &Store, applier: &mut Applier, wal: &Wal, record: &Record, alone
          changed. If a majority still has Quorate's data, stop the clients, start those members, stop them again, and \
          repeat this. Otherwise, if the other members are a majority without this one: {ADD_AGAIN}. If they are not, \
          stop them, add --force-new-cluster here, and add them again with empty directories. That loses the writes \
-         that this member lacks, so use the member that stopped last"
+         that this member lacks, so use the one with the most recent log: see 'A lost majority' in the manual"
     );
     ensure!(
         store.standby().is_none_or(|standby| standby.is_complete),

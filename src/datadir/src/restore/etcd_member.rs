@@ -28,8 +28,8 @@ use quorate_history::etcd::Content;
 use quorate_store::backend::Applied;
 use quorate_store::tables::v2::Tree;
 use quorate_store::{Applier, Store};
-use quorate_types::MemberId;
 use quorate_types::proto::etcdserverpb::AlarmType;
+use quorate_types::{MemberId, limits};
 
 use self::apply_checks::ApplyChecks;
 use self::files::Files;
@@ -124,8 +124,14 @@ impl EtcdMember {
         database.cluster.member = etcd.member();
         database.system_tables.auth = checks.users.records();
         let users = etcd.keys.users();
-        // etcd keeps the v2 data of a snapshot of ours without reading them. They count unless it has its own.
-        if etcd.keys()?.is_none() && users.is_empty() {
+        // etcd keeps the v2 data and the tenant limits of a snapshot of ours without reading them. Once it has served
+        // without them, they are outdated.
+        let has_served = !members::is_fresh_from_restore(&etcd.log);
+        if has_served {
+            let auth = &mut database.system_tables.auth;
+            auth.retain(|(bucket, key, _)| !limits::is_record(bucket, key));
+        }
+        if !has_served && etcd.keys()?.is_none() && users.is_empty() {
             database.read_v2()?;
         } else {
             database.system_tables.v2_users = users;

@@ -11,6 +11,7 @@ use prost::Message;
 use quorate_client::{Client, Status};
 use quorate_etcdfile::snapshot::StreamCheck;
 use quorate_etcdfile::{Reader, schema};
+use quorate_types::limits;
 use quorate_types::proto::etcdserverpb::SnapshotRequest;
 use quorate_types::proto::mvccpb::KeyValue;
 use quorate_types::proto::quorate::{Changes, Checkpoint, Lease, LeaseTable, Row, Table, TableRecord};
@@ -100,6 +101,8 @@ fn decode(file: File, out: Option<mpsc::Sender<Changes>>) -> anyhow::Result<Chec
                         is_revoked: false,
                     });
                 }
+                // etcd has carried them along since a restore, without enforcing them.
+                (name, ..) if limits::is_record(name, key) => {}
                 (name, ..) if is_auth => records.push(TableRecord {
                     name: [name, b"/", key].concat().into(),
                     value: Some(Bytes::copy_from_slice(value)),
