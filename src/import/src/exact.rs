@@ -126,6 +126,12 @@ impl Pair {
             );
             self.reporter.note(&format!("warning: {state}"));
         }
+        let began_with_etcd = scope.lineage == 0;
+        if began_with_etcd && !scope.has_v2 && self.source.has_own_v2_data().await? {
+            self.reporter.note(
+                "warning: the old cluster has v2 data, which this copy lacks because it began before a switch in place",
+            );
+        }
         let mut cutover = if scope.has_v3 {
             Cutover::of_v3(from, stop_writes, &*self.reporter).await?
         } else {

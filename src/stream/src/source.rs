@@ -190,6 +190,15 @@ impl Source {
             .map(|standby| standby.time_ms))
     }
 
+    /// Whether the source is Quorate, and has v2 data.
+    pub async fn has_own_v2_data(&self) -> Result<bool, Error> {
+        if !self.is_quorate() {
+            return Ok(false);
+        }
+        let status = self.client()?.send(ReplicationStatusRequest {}).await;
+        Ok(!status.map_err(Error::Source)?.is_v2_empty)
+    }
+
     pub(crate) fn alarm(&self, id: u64) -> Result<Alarm, Error> {
         self.client()?;
         Ok(Alarm::with_id(self.clients.clone(), id))

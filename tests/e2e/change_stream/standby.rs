@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 
 use prost::Message;
 use quorate_client::StatusExt;
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Cluster, Node, http, requires, wait};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
@@ -213,9 +214,10 @@ fn a_standby_follows_its_source_across_switches_in_place_and_the_way_back() {
             (new.revision() >= last).then_some(())
         });
     }
+    ok(&dir, &format!("v2 set /left behind --endpoints={}", url(&source)));
     assert_has(
         &ok(&dir, &format!("standby promote --stop-writes {flags}")),
-        &["hashes of the history are equal"],
+        &["hashes of the history are equal", "has v2 data, which this copy lacks"],
     );
     assert_eq!(new.state(), old.state());
 }
@@ -594,9 +596,21 @@ fn malformed_and_repeated_steps_change_nothing() {
 
 #[test]
 fn a_standby_gets_a_limit_and_is_promoted_while_a_member_is_absent() {
+    gets_a_limit_while_a_member_is_absent(None);
+}
+
+#[test]
+fn an_upgraded_standby_gets_a_limit_while_a_member_is_absent() {
+    let Some(release) = require(tools::LastRelease) else {
+        return;
+    };
+    gets_a_limit_while_a_member_is_absent(Some(release));
+}
+
+fn gets_a_limit_while_a_member_is_absent(begun_by: Option<Binary>) {
     let dir = TestDir::new();
     let source = start(&dir);
-    let mut standby = Cluster::of(&binary()).members(3).start();
+    let mut standby = Cluster::of(&begun_by.clone().unwrap_or_else(binary)).members(3).start();
     let line = format!(
         "standby run --from={} --endpoints={}",
         url(&source),
@@ -604,6 +618,11 @@ fn a_standby_gets_a_limit_and_is_promoted_while_a_member_is_absent() {
     );
     let mut run = Tool::spawn(dir.path(), &line);
     run.wait_for("following");
+    for member in (0..3).filter(|_| begun_by.is_some()) {
+        in_place::switch(&mut standby[member]);
+        standby[member].wait_ready();
+        Db::of(&standby[member]).wait_for_revision(Db::of(&source).put("upgraded", "1", 0));
+    }
     // Members forget the feature levels of the others when they restart.
     standby.kill_all();
     (0..2).for_each(|member| standby[member].relaunch());

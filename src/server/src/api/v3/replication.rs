@@ -70,11 +70,13 @@ pub async fn replicate(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
             member.check_size(request.encoded_len(), &principal)?;
             member.check_quota(part.data.len() as u64).await?;
         }
-        // A later raise needs all members running, so the source's first limit or a cutover would depend on that.
-        Some(Step::Begin(_)) if member.node.can_reach_level(LIMITS_KNOWN) => {
-            member.reach_level(LIMITS_KNOWN).await?;
-        }
         Some(_) => {}
+    }
+    // A raise needs all members running, so the source's first limit or a cutover would depend on that. Parts count too,
+    // because an earlier release may have begun the standby.
+    let is_copying = matches!(request.step, Some(Step::Begin(_) | Step::Part(_)));
+    if is_copying && member.node.can_reach_level(LIMITS_KNOWN) {
+        member.reach_level(LIMITS_KNOWN).await?;
     }
     let command = Command::Replicate(request);
     if !member.reach_level(level_of(&command)).await? {
