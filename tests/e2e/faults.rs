@@ -283,6 +283,35 @@ fn members_that_have_filled_their_disks_are_replaced_in_turn() {
     }
 }
 
+/// A snapshot would not fit on a follower that is as full.
+#[test]
+fn a_leader_with_a_full_store_keeps_the_entries_that_a_follower_lacks() {
+    requires!(Mounts);
+    let [volume, wal] = [TestDir::new(), TestDir::new()];
+    let _small = Tmpfs::mount(volume.path(), 100);
+    let mut cluster = Cluster::of(&binary())
+        .members(3)
+        .flag_of(0, &format!("--data-dir={}", volume.path().join("data").display()))
+        .flag_of(0, &format!("--wal-dir={}", wal.path().join("wal").display()))
+        .flag_of(0, "--leader-priority=2")
+        .start();
+    until("m0 to lead", LIMIT, || (cluster.leader() == Some(0)).then_some(()));
+    cluster.wait_equal();
+    cluster[2].terminate();
+    fill_up(&volume.path().join("ballast"));
+    let write = |rpc: &Rpc| handle().block_on(put(rpc, "key", noise(50_000)));
+    let [full, other] = [cluster[0].rpc(), cluster[1].rpc()];
+    until("m0 to be full", LIMIT, || write(&full).err());
+    // For several commits of the store, and looks at the log.
+    for _ in 0..30 {
+        write(&other).unwrap();
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    cluster[2].restart();
+    cluster.wait_equal();
+    assert!(!cluster[0].log().contains("database snapshot"), "{}", cluster[0].log());
+}
+
 #[test]
 fn a_leader_with_a_full_disk_hands_over() {
     requires!(Mounts);

@@ -49,9 +49,11 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         let purged = purged.map_or(0, |pos| pos.index);
         let long = last.is_some_and(|last| last.index.saturating_sub(purged) > entries);
         let large = log.appended_bytes() - purged_at > PURGE_AFTER_BYTES;
-        // On a full disk, new entries can only go into purged segments. A full store needs their space too, and a new
-        // member that replayed them would fill its disk in the same way.
-        let short_of_space = !shared.proposer.log_grows() || shared.store.is_full();
+        // On a full disk, new entries can only go into purged segments.
+        let short_of_space = !shared.proposer.log_grows();
+        // A new member that replayed the whole log would fill its disk in the same way. Without the first entry, it gets a
+        // snapshot of the live data. The others stay, because a snapshot would not fit on a full member that lags.
+        let drops_first = purged == 0 && shared.store.is_full();
         let safe = shared.store.durable().last_but_one.index;
         // A single voter has no followers that need the reserve, and on a full disk the space is needed for writes. The
         // reserve is limited in bytes too, because entries may be large, and a peer that lacks more than that is better
@@ -60,12 +62,14 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         let kept = safe.saturating_sub(reserve).max(by_bytes.min(safe));
         let target = if shared.sole_voter.is_active() || short_of_space {
             safe
+        } else if long || large {
+            kept.max(u64::from(drops_first)).min(safe)
         } else {
-            kept
+            u64::from(drops_first).min(safe)
         };
         let held = holds.lowest().filter(|_| !short_of_space).unwrap_or(u64::MAX);
         let upto = target.min(held);
-        if upto <= purged || !(long || large || short_of_space) {
+        if upto <= purged || !(long || large || short_of_space || drops_first) {
             continue;
         }
         match shared.purge(upto).await {
