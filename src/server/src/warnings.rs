@@ -94,8 +94,10 @@ fn find(member: &Member, config: &Config, has_compactor: bool) -> Vec<Finding> {
         }
     }
 
+    // A store with many keys is full sooner, because it keeps room to delete them.
+    let lacks_room = |directory: &Path| directory == config.data_dir && member.store.is_full();
     let directories = [&config.data_dir].into_iter().chain(&config.wal_dir);
-    let full = directories.filter(|directory| is_nearly_full(directory));
+    let full = directories.filter(|directory| is_nearly_full(directory) || lacks_room(directory));
     found.extend(full.map(|directory| (Warning::Volume, directory.display().to_string())));
 
     for quota in crate::tenants::report::quotas(member, None) {

@@ -484,10 +484,11 @@ impl Backend {
         self.shared.is_full()
     }
 
-    /// Sets the bytes that the deletion of all keys would add to the file. Deletes and expiring leases can't be refused
-    /// on a full disk, and only the compaction after them frees space. So they must always fit.
-    pub(crate) fn keep_room_for(&self, tombstone_bytes: u64) {
-        self.shared.room_bytes.store(tombstone_bytes, Ordering::Relaxed);
+    /// Sets the number and the bytes of the live keys. Deletes and expiring leases can't be refused
+    /// on a full disk, and only the compaction after them frees space. So their tombstones must always fit.
+    pub(crate) fn keep_room_for(&self, keys: u64, key_bytes: u64) {
+        let room_bytes = size::tombstones_cost(keys, key_bytes);
+        self.shared.room_bytes.store(room_bytes, Ordering::Relaxed);
     }
 
     /// Whether the disk had less free space than that after the last commit.

@@ -133,9 +133,8 @@ impl<'s> Step<'s> {
         });
         self.shared.footprint.set_index(&self.mvcc.index);
         self.shared.footprint.set_tables(&self.tables);
-        self.shared
-            .backend
-            .keep_room_for(self.mvcc.index.all_tombstones().file_bytes());
+        let live = self.mvcc.index.all_tombstones();
+        self.shared.backend.keep_room_for(live.count, live.key_bytes);
         EntryEffects {
             revision: self.revision,
             compacted: self.mvcc.compacted,

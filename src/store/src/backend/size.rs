@@ -83,6 +83,14 @@ fn row_cost(stored_len: usize) -> u64 {
     share_of_leaf(ROW_ID_LEN + stored_len + OFFSET)
 }
 
+/// The bytes that the tombstones of so many keys take, if all keys have about the same length.
+pub(super) fn tombstones_cost(count: u64, key_bytes: u64) -> u64 {
+    /// What a row without a value has beside its key, at most.
+    const HEAD: usize = 8;
+    let key_len = key_bytes.checked_div(count).unwrap_or(0) as usize;
+    count * row_cost(HEAD + key_len)
+}
+
 fn record_cost(key_len: usize, stored_len: usize) -> u64 {
     share_of_leaf(key_len + stored_len + 2 * OFFSET)
 }

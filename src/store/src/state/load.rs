@@ -86,7 +86,8 @@ impl Restored {
         let compacted = if fresh { -1 } else { recovered.compacted };
         let applied = (!fresh).then_some(recovered.applied);
         let learners = ArcSwap::from_pointee(tables.members.learners());
-        backend.keep_room_for(index.all_tombstones().file_bytes());
+        let live = index.all_tombstones();
+        backend.keep_room_for(live.count, live.key_bytes);
         let shared = Arc::new(Shared {
             footprint: Gauges::of(&index, &tables, &v2),
             mvcc: RwLock::new(Mvcc { index, compacted }),
