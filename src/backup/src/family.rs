@@ -166,11 +166,11 @@ impl Family {
         text
     }
 
-    /// Whether the lineage called `name` is `ancestor`, or has been restored or forced from it.
-    pub fn descends(&self, name: &str, ancestor: &str) -> bool {
-        let lineage = self.lineages.iter().rfind(|lineage| lineage.name() == name);
-        let mut ancestors = lineage.iter().flat_map(|lineage| &lineage.manifest.ancestors);
-        name == ancestor || ancestors.any(|known| known.name == ancestor)
+    /// The last revision that the lineage called `name` has inherited from `ancestor`, if that is known.
+    pub fn fork(&self, name: &str, ancestor: &str) -> Option<i64> {
+        let lineage = self.lineages.iter().rfind(|lineage| lineage.name() == name)?;
+        let known = lineage.manifest.ancestors.iter().find(|known| known.name == ancestor)?;
+        Some(known.revision).filter(|revision| *revision > 0)
     }
 
     /// Names the backed-up writes of a lineage's parent that it has not taken over.

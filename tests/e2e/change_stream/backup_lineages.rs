@@ -69,10 +69,17 @@ fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
 #[test]
 fn an_undo_to_a_moment_before_a_restore_needs_no_force() {
     let dir = TestDir::new();
-    let revision = write_and_back_up(&dir, &start(&dir), "good");
+    let original = start(&dir);
+    let revision = write_and_back_up(&dir, &original, "good");
     let restored = restore(&dir, "");
     write_and_back_up(&dir, &restored, "bad");
     let endpoint = url(&restored);
+    let later = write_and_back_up(&dir, &original, "after the fork");
+    let refusal = fails(
+        &dir,
+        &format!("backup undo --prefix= --revision={later} --endpoints={endpoint}"),
+    );
+    assert_has(&refusal, &["Nothing was written"]);
     ok(
         &dir,
         &format!("backup undo --prefix= --revision={revision} --endpoints={endpoint}"),

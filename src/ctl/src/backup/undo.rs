@@ -36,7 +36,7 @@ pub struct Arguments {
     /// Only show the difference
     #[arg(long)]
     dry_run: bool,
-    /// Write even if the backup is of an unrelated lineage or has only an earlier state than --time, and keys of live leases too
+    /// Write even if the backup is of another history or has only an earlier state than --time, and keys of live leases too
     #[arg(long)]
     force: bool,
 }
@@ -61,8 +61,13 @@ impl Arguments {
         // The v3 keys of a revision are always exact.
         let mut doubts = Vec::from_iter(self.moment.time.and(replay.warning.clone()));
         let backed_up = catalog.name();
+        // An ancestor may have stayed at the revision of the fork while the time went on.
+        let is_inherited = |fork: i64| match self.moment.time {
+            Some(_) => replay.moment.revision < fork,
+            None => replay.moment.revision <= fork,
+        };
         match serving {
-            Ok(serving) if family.descends(&serving, &backed_up) => {}
+            Ok(serving) if serving == backed_up || family.fork(&serving, &backed_up).is_some_and(is_inherited) => {}
             Ok(serving) => doubts.push(format!(
                 "the backup is of cluster {backed_up}, and --endpoints lead to {serving}"
             )),
