@@ -19,7 +19,7 @@ pub(super) const MANUAL: &str = "in docs/runbook.md";
 
 /// Said of a pod while no quorum has a copy of its data.
 pub(super) const CLAIM_DELETED: &str = "has a claim that is being deleted, so it loses its data when its pod ends. To keep \
-    them, run 'quoratectl snapshot save' against that pod, and restore the snapshot";
+    them, run 'kubectl exec POD -- quoratectl snapshot save - >FILE', and restore that snapshot";
 
 pub(super) const ACCESS_DENIED: &str = "AccessDenied";
 

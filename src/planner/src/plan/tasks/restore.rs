@@ -97,7 +97,10 @@ fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
     Step::working(
         Pending,
         "WaitsForPod",
-        format!("waits until {wanted} is on a Node that is ready, and has a claim that is not being deleted"),
+        format!(
+            "waits until {wanted} is on a Node that is ready, and has a claim that is not being deleted. If a volume is \
+             lost for good, delete its pod and its claim"
+        ),
     )
 }
 

@@ -20,6 +20,8 @@ use crate::facts::tasks::{
 };
 use crate::facts::{MemberState, Membership, Ordinal, Pod, Slot, Uid, World};
 use crate::plan::TaskAction;
+use crate::plan::outage::has_no_data;
+use crate::plan::problems::CLAIM_DELETED;
 use crate::progress::Progress;
 
 /// How many fingerprints of restores the binding keeps.
@@ -72,6 +74,15 @@ pub(super) fn begin(world: &World, task: &Task, goal: Goal, first: Ordinal) -> S
             "the Nodes of {pods} are not ready, so these pods may still accept writes. {}",
             taint_advice(world)
         );
+        return Step::working(task.status.phase, "WaitsForPod", text);
+    }
+    let would_lose_data = |slot: &Slot| {
+        let runs = slot.pod.as_ref().is_some_and(|pod| !pod.is_stopping());
+        runs && slot.is_claim_deleted() && !has_no_data(slot)
+    };
+    if let Some((ordinal, _)) = world.slots.iter().find(|(_, slot)| would_lose_data(slot)) {
+        let pod = world.pod_name(*ordinal);
+        let text = format!("waits until you have deleted the pod {pod}, which {CLAIM_DELETED}");
         return Step::working(task.status.phase, "WaitsForPod", text);
     }
     let has_data = world.records.cluster.is_some() || world.slots.values().any(|slot| data_of(slot).is_some());

@@ -130,7 +130,7 @@ fn replacing() -> World {
 }
 
 #[test]
-fn a_restore_switches_only_to_a_template_that_has_served() {
+fn a_restore_switches_only_if_all_pods_can_restart() {
     let mut world = replacing();
     let status = &mut world.tasks.all[0].status;
     status.phase = TaskPhase::Staging;
@@ -151,6 +151,13 @@ fn a_restore_switches_only_to_a_template_that_has_served() {
     world.pod(0).is_current = false;
     world.pod(1).is_current = false;
     assert!(switches(&world));
+
+    let mut doomed = world.clone();
+    doomed.slot(1).claim.as_mut().unwrap().is_deleting = true;
+    assert!(
+        !switches(&doomed),
+        "the switch would delete the data that it promises to keep"
+    );
 
     let mut unschedulable = world.clone().reports(2, MemberState::Unresponsive);
     unschedulable.pod(2).phase = Phase::Pending;
