@@ -39,7 +39,8 @@ fn the_status_tells_what_needs_attention() {
 #[test]
 fn a_ca_that_ends_before_its_certificates_needs_attention() {
     let dir = TestDir::new();
-    let now = SystemTime::now();
+    // Within the first second, a whole day would be left.
+    let now = SystemTime::now() - Duration::from_secs(1);
     let params = |name: &str, hours: u64| {
         let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);

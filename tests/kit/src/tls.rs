@@ -69,8 +69,10 @@ impl Material {
             // The authorities of all chains have the same names.
             params.use_authority_key_identifier_extension = true;
             if ending == Some(link) {
-                params.not_before = (SystemTime::now() - 364 * DAY).into();
-                params.not_after = (SystemTime::now() + DAY).into();
+                // Less than a whole day is left, even within the first second.
+                let now = SystemTime::now() - Duration::from_secs(1);
+                params.not_before = (now - 364 * DAY).into();
+                params.not_after = (now + DAY).into();
             }
             params
         };
