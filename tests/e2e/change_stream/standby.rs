@@ -642,6 +642,24 @@ fn gets_a_limit_while_a_member_is_absent(begun_by: Option<Binary>) {
     run.ends(true);
 }
 
+/// A source without users has a low feature level, and can't learn that of the absent member.
+#[test]
+fn a_standby_is_promoted_while_a_member_of_its_source_is_absent() {
+    let dir = TestDir::new();
+    let mut source = Cluster::of(&binary()).members(3).start();
+    let standby = start(&dir);
+    source.kill_all();
+    (0..2).for_each(|member| source[member].relaunch());
+    (0..2).for_each(|member| source[member].wait_ready());
+    let both = format!("--from={} --endpoints={}", url(&source[0]), url(&standby));
+    let mut run = Tool::spawn(dir.path(), &format!("standby run {both}"));
+    run.wait_for("following");
+    let revision = Db::of(&source[0]).put("last", "1", 0);
+    ok(&dir, &format!("standby promote {both} --stop-writes"));
+    assert_eq!(Db::of(&standby).revision(), revision);
+    run.ends(true);
+}
+
 #[test]
 fn a_promotion_does_not_wait_for_a_member_of_the_source_that_is_cut_off() {
     let dir = TestDir::new();

@@ -134,7 +134,7 @@ pub async fn user_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn user_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthUserGetRequest, _) =
         decode_command(member, caller, Method::AuthUserGet, message)?;
-    linearize_auth(member).await?;
+    member.linearize().await?;
     let roles = member
         .store
         .auth(|auth| auth.user(&request.name).map(|user| user.roles.clone()));
@@ -148,7 +148,7 @@ pub async fn user_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn user_list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthUserListRequest, _) =
         decode_command(member, caller, Method::AuthUserList, message)?;
-    linearize_auth(member).await?;
+    member.linearize().await?;
     let users = member.store.auth(|auth| auth.users());
     access::recheck(member, caller, Method::AuthUserList, &request, &principal)?;
     reply(&pb::AuthUserListResponse {
@@ -215,7 +215,7 @@ pub async fn role_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn role_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthRoleGetRequest, _) =
         decode_command(member, caller, Method::AuthRoleGet, message)?;
-    linearize_auth(member).await?;
+    member.linearize().await?;
     let permissions = member.store.auth(|auth| auth.permissions(&request.role));
     access::recheck(member, caller, Method::AuthRoleGet, &request, &principal)?;
     reply(&pb::AuthRoleGetResponse {
@@ -227,7 +227,7 @@ pub async fn role_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn role_list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthRoleListRequest, _) =
         decode_command(member, caller, Method::AuthRoleList, message)?;
-    linearize_auth(member).await?;
+    member.linearize().await?;
     let roles = member.store.auth(|auth| auth.roles());
     access::recheck(member, caller, Method::AuthRoleList, &request, &principal)?;
     reply(&pb::AuthRoleListResponse {
@@ -297,13 +297,4 @@ async fn change(
     let outcome = member.propose(principal, &write).await?;
     outcome.result?;
     Ok(Some(member.header(outcome.revision)))
-}
-
-/// Waits until this member can show users and roles as they are.
-async fn linearize_auth(member: &Arc<Member>) -> Result<(), Status> {
-    member.linearize().await?;
-    if !member.can_reach_level(AUTH_KNOWN).await {
-        return Err(Error::NotCapable.into());
-    }
-    Ok(())
 }
