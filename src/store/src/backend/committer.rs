@@ -328,6 +328,10 @@ impl Committer {
         if self.shared.is_full() {
             self.shared.disk.load().replenish();
         }
+        // A copy only borrows the room: it ends as soon as a write needs the reserve.
+        if self.shared.control.lock().touched.is_some() {
+            return;
+        }
         let room = self.room_beyond_reserve();
         let available = || self.shared.disk.load().disk().available();
         let lacks_room = room > 0 && available().is_some_and(|available| available < room);

@@ -342,6 +342,39 @@ fn a_store_that_counts_as_full_has_room_to_delete_all_keys() {
     assert!(needed <= capacity, "{needed} of {capacity} bytes");
 }
 
+#[test]
+fn a_copy_may_take_the_room_for_tombstones() {
+    let location = MemLocation::default();
+    let mut options = options();
+    options.backend.reserve_bytes = 1 << 20;
+    let (store, mut applier) = Store::open_in(Box::new(location.clone()), options, Box::new(())).unwrap();
+    let mut workload = Workload::new(6);
+    workload.found(&mut applier, 7);
+    for key in 0..4_000 {
+        workload.apply(&mut applier, put(format!("k{key:0500}"), vec![]));
+    }
+    store.flush().unwrap();
+    let (disk, copy) = (location.disk(), MemDisk::default());
+    copy.hold_reads(true);
+    location.set_next_disk(copy.clone());
+    std::thread::scope(|scope| {
+        let copying = scope.spawn(|| store.defragment());
+        while !copy.has_held_a_read() {
+            std::thread::yield_now();
+        }
+        disk.set_capacity(disk.used() + (1 << 20));
+        // The committing thread looks for space after it has reported the first commit.
+        for key in ["a", "b"] {
+            workload.apply(&mut applier, put(key.into(), vec![]));
+            store.flush().unwrap();
+        }
+        let was_full = store.is_full();
+        copy.hold_reads(false);
+        copying.join().unwrap().unwrap();
+        assert!(!was_full);
+    });
+}
+
 /// The new file takes over the reserve for a full disk.
 #[test]
 fn the_new_file_has_the_reserve() {
