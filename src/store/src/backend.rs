@@ -69,6 +69,7 @@ pub use self::observer::{CommitStats, CompactionSlice, Observer};
 pub use self::options::Options;
 use self::pending::Pending;
 use self::shared::{Control, Role, Shared, Stop};
+pub(crate) use self::size::tombstones_cost;
 pub(crate) use self::snapshot_builder::SnapshotBuilder;
 pub(crate) use self::snapshot_export::{Image, Pieces};
 pub(crate) use self::snapshot_format::StreamRow;
@@ -487,8 +488,12 @@ impl Backend {
     /// Sets the number and the bytes of the live keys. Deletes and expiring leases can't be refused
     /// on a full disk, and only the compaction after them frees space. So their tombstones must always fit.
     pub(crate) fn keep_room_for(&self, keys: u64, key_bytes: u64) {
-        let room_bytes = size::tombstones_cost(keys, key_bytes);
+        let room_bytes = tombstones_cost(keys, key_bytes);
         self.shared.room_bytes.store(room_bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn room_bytes(&self) -> u64 {
+        self.shared.room_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether the disk had less free space than that after the last commit.

@@ -323,6 +323,11 @@ impl Store {
         shared.backend.is_full() || shared.backend.lacks_room()
     }
 
+    /// The bytes of the disk that the store keeps free, so that it can delete all keys.
+    pub fn room_for_tombstones(&self) -> u64 {
+        self.shared().backend.room_bytes()
+    }
+
     /// The share of their memory that changes take which are applied and not committed. At 100, apply waits.
     pub fn pending_percent(&self) -> usize {
         self.root.current.load().backend.pending_percent()

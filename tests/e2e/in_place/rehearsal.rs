@@ -191,6 +191,24 @@ fn a_rehearsal_lists_all_obstacles_and_changes_nothing() {
     Rehearsal::with(&[std::process::id().to_string()]).assert_names("has no database");
 }
 
+/// Long keys without values need as much again for their tombstones.
+#[test]
+fn a_rehearsal_counts_the_room_to_delete_all_keys() {
+    const KEYS: usize = 100;
+    const KEY_BYTES: usize = 100 << 10;
+    requires!(Etcd(5));
+    let dir = TestDir::new();
+    let node = Node::start(Config::new(etcd(5).etcd, dir.path()));
+    let needed_mib = || Rehearsal::of(&node, &[]).number_after("conversion: needs ");
+    let empty_mib = needed_mib();
+    for number in 0..KEYS {
+        let key = format!("{number}{}", "k".repeat(KEY_BYTES));
+        node.etcdctl().ok(&["put", &key, "1"]);
+    }
+    let added_bytes = (needed_mib() - empty_mib) << 20;
+    assert!(added_bytes >= (2 * KEYS * KEY_BYTES) as u64, "{added_bytes}");
+}
+
 #[test]
 fn the_rehearsal_of_the_way_back_names_what_etcd_would_refuse() {
     requires!(Etcd(4));

@@ -31,7 +31,7 @@ impl From<Needs> for Demand {
     fn from(needs: Needs) -> Self {
         Self {
             // The file also has the pages that its last commits have replaced.
-            disk: needs.in_use + needs.in_use / 32 + SPARE_BYTES,
+            disk: needs.in_use + needs.in_use / 32 + needs.tombstones + SPARE_BYTES,
             store: needs.in_use,
             state: needs.state,
             v2_keys: needs.v2_keys,
@@ -180,7 +180,13 @@ mod tests {
 
     fn demand(in_use: u64, state: u64, v2_keys: u64) -> Demand {
         let [in_use, state, v2_keys] = [in_use, state, v2_keys].map(|mib| mib * MIB);
-        Needs { in_use, state, v2_keys }.into()
+        Needs {
+            in_use,
+            tombstones: 0,
+            state,
+            v2_keys,
+        }
+        .into()
     }
 
     #[test]

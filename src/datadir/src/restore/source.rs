@@ -178,6 +178,7 @@ impl NewStore {
         let footprint = self.store.footprint();
         Needs {
             in_use: self.store.quota_used_bytes(),
+            tombstones: self.store.room_for_tombstones(),
             state: footprint.total() as u64,
             v2_keys: footprint.v2_keys as u64,
         }

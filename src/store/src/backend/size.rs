@@ -84,7 +84,7 @@ fn row_cost(stored_len: usize) -> u64 {
 }
 
 /// The bytes that the tombstones of so many keys take, if all keys have about the same length.
-pub(super) fn tombstones_cost(count: u64, key_bytes: u64) -> u64 {
+pub(crate) fn tombstones_cost(count: u64, key_bytes: u64) -> u64 {
     /// What a row without a value has beside its key, at most.
     const HEAD: usize = 8;
     let key_len = key_bytes.checked_div(count).unwrap_or(0) as usize;

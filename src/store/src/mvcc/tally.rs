@@ -38,7 +38,7 @@ pub struct Tombstones {
 }
 
 impl Tombstones {
-    pub(super) fn of_key(key_len: usize) -> Self {
+    pub(crate) fn of_key(key_len: usize) -> Self {
         Self {
             count: 1,
             key_bytes: key_len as u64,

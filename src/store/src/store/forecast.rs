@@ -1,8 +1,9 @@
 //! What a store would take of the disk and the memory if it were restored from some rows.
 
 use super::SystemTables;
-use crate::backend::{MetaRow, Row, SizeForecast};
+use crate::backend::{MetaRow, Row, SizeForecast, tombstones_cost};
 use crate::mvcc::index_builder::IndexBuilder;
+use crate::mvcc::tally::Tombstones;
 use crate::state::load::attached_bytes;
 use crate::tables::leases::LEASE_BYTES;
 use crate::tables::leases::attachments::attachment_bytes;
@@ -20,6 +21,8 @@ const AUTH_MEMORY_FACTOR: usize = 16;
 pub struct Needs {
     /// What the backend quota counts.
     pub in_use: u64,
+    /// See [`Store::room_for_tombstones`](super::Store::room_for_tombstones).
+    pub tombstones: u64,
     /// See [`crate::Footprint::total`].
     pub state: u64,
     pub v2_keys: u64,
@@ -30,6 +33,8 @@ pub struct Forecast {
     size: SizeForecast,
     index: IndexForecast,
     rows: u64,
+    /// One for each put, which is an upper bound. Only the index knows which keys are live.
+    tombstones_max: Tombstones,
 }
 
 enum IndexForecast {
@@ -60,11 +65,15 @@ impl Forecast {
             size: SizeForecast::default(),
             index,
             rows: 0,
+            tombstones_max: Tombstones::default(),
         }
     }
 
     pub fn add(&mut self, row: &Row) {
         self.rows += 1;
+        if !row.tombstone {
+            self.tombstones_max += Tombstones::of_key(row.key.len());
+        }
         match &mut self.index {
             IndexForecast::AtMost(bytes) => {
                 let attached = if row.lease == 0 { 0 } else { attachment_bytes(&row.key) };
@@ -94,10 +103,12 @@ impl Forecast {
 
     /// Of `tables`, only the leases and the users count.
     pub fn finish(mut self, tables: &SystemTables, v2: Option<&Tree>) -> Needs {
+        let mut tombstones = self.tombstones_max;
         let mut state = match self.index {
             IndexForecast::AtMost(bytes) => bytes,
             IndexForecast::Exact(index, _) => {
                 let index = index.finish();
+                tombstones = index.all_tombstones();
                 index.heap_bytes() + attached_bytes(&index)
             }
             IndexForecast::Exceeded { bytes, rows } => (bytes as f64 * self.rows as f64 / rows as f64) as usize,
@@ -113,6 +124,7 @@ impl Forecast {
         let v2_keys = v2.map_or(0, Tree::bytes) as u64;
         Needs {
             in_use: self.size.in_use_bytes() + v2_keys,
+            tombstones: tombstones_cost(tombstones.count, tombstones.key_bytes),
             state: state as u64 + v2_keys,
             v2_keys,
         }
