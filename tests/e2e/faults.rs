@@ -26,6 +26,30 @@ async fn disk_full_recovers_by_itself() {
     fills_up_and_recovers(dir.path(), &dir.path().join("ballast")).await;
 }
 
+/// The volume has more than a tenth free, so only the room for tombstones makes it full.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_room_to_delete_its_keys_warns_and_refuses_writes() {
+    const FREE_BYTES: u64 = 62 << 20;
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let _small = Tmpfs::mount(dir.path(), 580);
+    let node = Node::start(Config::new(binary(), dir.path()));
+    let rpc = node.rpc();
+    for number in 0..900 {
+        put_at(&rpc, format!("{number}{}", "k".repeat(100_000)), "").await;
+    }
+    let path = dir.path().join("ballast");
+    let volume = rustix::fs::statvfs(dir.path()).unwrap();
+    let ballast_bytes = volume.f_bavail * volume.f_frsize - FREE_BYTES;
+    std::fs::write(&path, vec![0; ballast_bytes as usize]).unwrap();
+    let refusal = until_async("a put is refused", LIMIT, async || put(&rpc, "a", "1").await.err()).await;
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    crate::auto::wait_for_log(&node, "a volume is nearly full");
+
+    std::fs::remove_file(path).unwrap();
+    until_async("a put succeeds", LIMIT, async || put(&rpc, "a", "1").await.ok()).await;
+}
+
 /// Btrfs writes changed blocks to free space, so even overwriting fails on a full disk, unless the file has the flag
 /// `NOCOW`. The directory here asks for compression, with which `NOCOW` is refused, so the node must turn it off.
 #[cfg(target_os = "linux")]
