@@ -39,13 +39,22 @@ async fn a_member_without_room_to_delete_its_keys_warns_and_refuses_writes() {
         put_at(&rpc, format!("{number}{}", "k".repeat(100_000)), "").await;
     }
     let path = dir.path().join("ballast");
-    let volume = rustix::fs::statvfs(dir.path()).unwrap();
-    let ballast_bytes = volume.f_bavail * volume.f_frsize - FREE_BYTES;
-    std::fs::write(&path, vec![0; ballast_bytes as usize]).unwrap();
-    let refusal = until_async("a put is refused", LIMIT, async || put(&rpc, "a", "1").await.err()).await;
+    let mut ballast = std::fs::File::create(&path).unwrap();
+    let began = Instant::now();
+    // The ballast also takes the space that a purge of the log frees meanwhile.
+    let refusal = loop {
+        assert!(began.elapsed() < LIMIT, "no refusal with a warning");
+        let volume = rustix::fs::statvfs(dir.path()).unwrap();
+        let excess = (volume.f_bavail * volume.f_frsize).saturating_sub(FREE_BYTES);
+        std::io::Write::write_all(&mut ballast, &vec![0; excess as usize]).unwrap();
+        match put(&rpc, "a", "1").await {
+            Err(refusal) if node.log().contains("a volume is nearly full") => break refusal,
+            _ => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    };
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-    crate::auto::wait_for_log(&node, "a volume is nearly full");
 
+    drop(ballast);
     std::fs::remove_file(path).unwrap();
     until_async("a put succeeds", LIMIT, async || put(&rpc, "a", "1").await.ok()).await;
 }
