@@ -188,7 +188,17 @@ fn a_rehearsal_lists_all_obstacles_and_changes_nothing() {
     Rehearsal::of(&node, &[]).assert_passed();
     Rehearsal::with(&node.config.arguments()).assert_passed();
     assert_eq!(files(&node.config.data_dir()), before);
-    Rehearsal::with(&[std::process::id().to_string()]).assert_names("has no database");
+
+    // Not the test's own process, because other tests open databases in it.
+    let script = Command::new("sh")
+        .args(["-c", r#""$0" rehearse $$ 2>&1; echo "status $?""#])
+        .arg(binary().path)
+        .output()
+        .unwrap();
+    let printed = String::from_utf8(script.stdout).unwrap();
+    let names = |line: &str| line.starts_with("OBSTACLE") && line.contains("has no database");
+    assert!(printed.lines().any(names), "{printed}");
+    assert!(printed.ends_with("status 1\n"), "{printed}");
 }
 
 /// Long keys without values need as much again for their tombstones.
