@@ -10,6 +10,7 @@ mod backend_model;
 mod compaction;
 mod defragment;
 mod disk_faults;
+mod forecast;
 mod formats;
 mod hash_kv;
 mod kit;
