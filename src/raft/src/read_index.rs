@@ -25,6 +25,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_store::planted;
 use quorate_types::proto::quorate::peer::ReadIndex;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -280,12 +281,16 @@ impl Barrier {
         let mut last_interrupted: Option<Leadership> = None;
         let mut in_flight = FuturesUnordered::new();
         let mut last_began = Instant::now();
+        // One timer serves all rounds, because postponing it is free. A new one would be the runtime's earliest, and
+        // tokio would wake its driver with a system call.
+        let mut overlap = pin!(sleep_until(last_began));
         while !self.stopped.load(Ordering::Acquire) {
             let rounds = in_flight.len();
             let next_is_due = async {
                 self.wait_for_reads().await;
                 if rounds > 0 {
-                    sleep_until(last_began + OVERLAP_AFTER).await;
+                    overlap.as_mut().reset(last_began + OVERLAP_AFTER);
+                    overlap.as_mut().await;
                 }
             };
             tokio::select! {
