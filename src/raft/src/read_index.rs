@@ -12,6 +12,7 @@
 //! no response. A round that fails is retried from the start, so that no response from an earlier term can vouch for a
 //! later read.
 
+mod future_set;
 mod quorum;
 
 use crate::handle::RaftHandle;
@@ -20,8 +21,6 @@ use crate::log_store::VotedTerm;
 use crate::peer::{Lane, Network, Request, Response};
 use crate::runtime::watch;
 use crate::sole_voter::SoleVoter;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_store::planted;
 use quorate_types::proto::quorate::peer::ReadIndex;
@@ -32,6 +31,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use future_set::FutureSet;
 use quorum::{Quorum, ReadIndexResult, Tally};
 
 /// Timeout of one ReadIndex request to the leader; then it is retried. A follower gets its response after up to three
@@ -279,7 +279,7 @@ impl Barrier {
         // Overlapping rounds fail together, and count once.
         let mut counted_slow_at = Instant::now();
         let mut last_interrupted: Option<Leadership> = None;
-        let mut in_flight = FuturesUnordered::new();
+        let mut in_flight = FutureSet::new();
         let mut last_began = Instant::now();
         // One timer serves all rounds, because postponing it is free. A new one would be the runtime's earliest, and
         // tokio would wake its driver with a system call.

@@ -15,11 +15,10 @@
 //! Only responses to these queries count. The acknowledgement of an append may have been under way since before an
 //! election.
 
+use super::future_set::FutureSet;
 use crate::handle::{RaftHandle, read_state};
 use crate::peer::{Lane, Network, Request, Response};
 use crate::types::{TypeConfig, position};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
@@ -96,7 +95,10 @@ impl Quorum {
     pub async fn read_index(&self, term: u64) -> ReadIndexResult {
         let mut queried = self.fewest_followers();
         let query = |voter| wait_for_vote(&*self.network, voter, term);
-        let mut responses: FuturesUnordered<_> = queried.iter().copied().map(query).collect();
+        let mut responses = FutureSet::new();
+        for voter in &queried {
+            responses.push(query(*voter));
+        }
         let mut confirmed = Vec::new();
         let first_responses = async {
             while let Some(voter) = responses.next().await {
