@@ -45,6 +45,7 @@ mod connection_state;
 mod frame_tracker;
 mod framing;
 mod gzip;
+mod header_names;
 mod keepalive;
 mod payload;
 mod plain_http;

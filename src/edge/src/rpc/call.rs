@@ -8,11 +8,9 @@ use http::{HeaderMap, HeaderValue};
 use quorate_types::{Code, Error, Status};
 use tokio::time::Instant;
 
+use super::header_names::{CLIENT_API_VERSION, GATEWAY_MARK, GRPC_TIMEOUT};
 use super::{CallRecord, Caller};
 use crate::peer_info::PeerInfo;
-
-/// Marks the calls of JSON gateways, also of those outside of this process.
-pub(super) const GATEWAY_MARK: &str = "grpcgateway-accept";
 
 /// The context of one call. It has no `Debug`, because the metadata contains secrets.
 #[derive(Clone)]
@@ -41,13 +39,13 @@ impl CallContext {
 
     /// The context of a call that came as JSON. `peer` is the client's own connection.
     pub fn of_json(peer: Arc<PeerInfo>, mut metadata: HeaderMap, deadline: Option<Instant>) -> Self {
-        metadata.insert(GATEWAY_MARK, HeaderValue::from_static(""));
+        metadata.insert(&GATEWAY_MARK, HeaderValue::from_static(""));
         Self::new(peer, metadata, deadline)
     }
 
     /// Makes a JSON call one of the console. The caller has checked that no foreign page has sent it.
     pub fn into_console(mut self) -> Self {
-        self.metadata.remove(GATEWAY_MARK);
+        self.metadata.remove(&GATEWAY_MARK);
         self.is_console = true;
         self
     }
@@ -63,7 +61,7 @@ impl CallContext {
 
     /// The API version of the client's library. It must be UTF-8, because it becomes the value of a metric's label.
     pub fn client_api_version(&self) -> Result<Option<&str>, Status> {
-        match self.metadata.get("client-api-version") {
+        match self.metadata.get(&CLIENT_API_VERSION) {
             None => Ok(None),
             Some(value) => match std::str::from_utf8(value.as_bytes()) {
                 Ok(version) => Ok(Some(version)),
@@ -75,7 +73,7 @@ impl CallContext {
 
 /// Reads `grpc-timeout`.
 pub(crate) fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
-    let Some(value) = headers.get("grpc-timeout") else {
+    let Some(value) = headers.get(&GRPC_TIMEOUT) else {
         return Ok(None);
     };
     let raw = String::from_utf8_lossy(value.as_bytes());

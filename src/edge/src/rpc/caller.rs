@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use http::header::AUTHORIZATION;
 
 use super::CallContext;
-use super::call::GATEWAY_MARK;
+use super::header_names::{GATEWAY_MARK, HAS_LEADER, TOKEN};
 
 /// The API by which a request came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ impl<'a> Caller<'a> {
     }
 
     pub fn api(self) -> ClientApi {
-        match self.0.metadata().contains_key(GATEWAY_MARK) {
+        match self.0.metadata().contains_key(&GATEWAY_MARK) {
             true => ClientApi::JsonGateway,
             false if self.0.is_console => ClientApi::Console,
             false => ClientApi::Grpc,
@@ -96,14 +97,14 @@ impl<'a> Caller<'a> {
     /// token.
     pub fn token(self) -> Option<Token<'a>> {
         let metadata = self.0.metadata();
-        let raw = metadata.get("token").or_else(|| metadata.get("authorization"))?;
+        let raw = metadata.get(&TOKEN).or_else(|| metadata.get(AUTHORIZATION))?;
         let token = std::str::from_utf8(raw.as_bytes()).unwrap_or("\u{fffd}");
         Some(Token(token.strip_prefix("Bearer ").unwrap_or(token)))
     }
 
     /// Whether the caller prefers an error to waiting while this member knows no leader.
     pub fn requires_leader(self) -> bool {
-        self.0.metadata().get("hasleader").is_some_and(|value| value == "true")
+        self.0.metadata().get(&HAS_LEADER).is_some_and(|value| value == "true")
     }
 }
 

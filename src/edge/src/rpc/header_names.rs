@@ -1,0 +1,11 @@
+//! The names of the headers that each call is searched for. A lookup by `&str` would parse the name every time.
+
+use http::HeaderName;
+
+pub(super) static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+/// Marks the calls of JSON gateways, also of those outside of this process.
+pub(super) static GATEWAY_MARK: HeaderName = HeaderName::from_static("grpcgateway-accept");
+pub(super) static GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+pub(super) static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+pub(super) static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+pub(super) static TOKEN: HeaderName = HeaderName::from_static("token");
