@@ -222,6 +222,8 @@ fn checksums_show_it_if_the_majority_has_used_a_term_again() {
         site.write(1, 3).await;
         site.roll_back_majority(copies).await;
         site.write(1, 6).await;
+        // With some seeds the leader repeats an entry that member 3 has, and the check of appends finds the fork too.
+        site.world.env.net.lose_appends_to(Some(3));
         site.start_and_settle(&[3]).await;
         site.expect_diverged(3);
     });
