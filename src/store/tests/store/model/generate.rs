@@ -169,8 +169,28 @@ fn op() -> impl Strategy<Value = pb::RequestOp> + Clone {
 
 fn txn() -> impl Strategy<Value = pb::TxnRequest> {
     // Keep sort options that validation refuses, because apply must refuse them too.
-    let duplicates = |txn: &pb::TxnRequest| validate::txn(txn, 128) != Err(quorate_types::Error::DuplicateKey);
-    txn_of(op()).prop_filter("a key is put once", duplicates)
+    txn_of(op()).prop_filter("a key is put once", |txn| !has_duplicate_key(txn.clone()))
+}
+
+fn has_duplicate_key(mut txn: pb::TxnRequest) -> bool {
+    // Validation would report their sort options first.
+    remove_ranges(&mut txn);
+    match validate::txn(&txn, 128) {
+        Ok(()) => false,
+        Err(quorate_types::Error::DuplicateKey) => true,
+        Err(error) => panic!("this error could hide a duplicate key: {error:?}"),
+    }
+}
+
+fn remove_ranges(txn: &mut pb::TxnRequest) {
+    for ops in [&mut txn.success, &mut txn.failure] {
+        ops.retain(|op| !matches!(op.request, Some(Request::RequestRange(_))));
+        for op in ops {
+            if let Some(Request::RequestTxn(nested)) = &mut op.request {
+                remove_ranges(nested);
+            }
+        }
+    }
 }
 
 /// Few URLs, so that members clash, and some with surrounding blanks.
