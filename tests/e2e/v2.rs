@@ -15,6 +15,8 @@ use crate::support::{binary, play_feature_level};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The path of a binary of the first release. `tests/run --long` builds one.
 const FIRST_RELEASE: &str = "QUORATE_FIRST_RELEASE";
+const REFUSED_BY_PEERS: &str = "runs an older version";
+const UNKNOWN_ENTRY: &str = "log entry payload is of kind 3, which this version does not know";
 
 fn query(node: &Node, method: &str, target: &str) -> Response {
     let target = format!("/v2/keys{target}");
@@ -35,12 +37,16 @@ fn set_release(node: &mut Node, is_old: bool) {
 
 fn replace(cluster: &mut Cluster, member: usize, is_old: bool) {
     cluster[member].terminate();
+    relaunch(&mut cluster[member], is_old);
+}
+
+fn relaunch(node: &mut Node, is_old: bool) {
     if is_old {
         // The step of docs/operate/upgrading.md for a downgrade to the first release.
-        std::fs::remove_dir(cluster[member].config.data_dir().join("member/snap/db")).unwrap();
+        std::fs::remove_dir(node.config.data_dir().join("member/snap/db")).unwrap();
     }
-    set_release(&mut cluster[member], is_old);
-    cluster[member].relaunch();
+    set_release(node, is_old);
+    node.relaunch();
 }
 
 fn is_not_capable(response: &Response) -> bool {
@@ -81,15 +87,29 @@ fn the_v2_api_begins_when_the_last_member_is_new() {
     replace(&mut cluster, last, false);
     cluster[last].wait_ready();
     until("all members to have reported their level", WAIT_TIMEOUT, || {
-        let response = query(&cluster[first], "PUT", "/a?value=1");
-        assert!(response.status == 201 || is_not_capable(&response), "{response:?}");
-        (response.status == 201).then_some(())
+        let response = query(&cluster[first], "GET", "/");
+        assert!(response.status == 200 || is_not_capable(&response), "{response:?}");
+        (response.status == 200).then_some(())
     });
 
-    // From now on an old member is refused, and says why.
-    replace(&mut cluster, second, true);
+    // The first write raises the level. From then on the others refuse an old member, and it says why.
+    cluster[second].terminate();
+    load.wait_acknowledged(50);
+    assert_eq!(query(&cluster[first], "PUT", "/a?value=1").status, 201);
+    relaunch(&mut cluster[second], true);
     until("the old member to say that it is too old", WAIT_TIMEOUT, || {
-        cluster[second].log().contains("runs an older version").then_some(())
+        cluster[second].log().contains(REFUSED_BY_PEERS).then_some(())
+    });
+    replace(&mut cluster, second, false);
+    cluster[second].wait_ready();
+    assert_eq!(query(&cluster[second], "GET", "/a?quorum=true").status, 200);
+
+    // Now the member has the v2 write in its own log. At its start, the first release bisects the log for the changes
+    // of term. If that hits the write, it exits before any peer can refuse it.
+    replace(&mut cluster, second, true);
+    until("the old member to say why it does not serve", WAIT_TIMEOUT, || {
+        let log = cluster[second].log();
+        (log.contains(REFUSED_BY_PEERS) || is_real && log.contains(UNKNOWN_ENTRY)).then_some(())
     });
     assert_eq!(query(&cluster[first], "PUT", "/b?value=2").status, 201);
     load.wait_acknowledged(50);
