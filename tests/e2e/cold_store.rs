@@ -123,7 +123,9 @@ fn a_member_warms_a_new_file_before_a_client_asks() {
         (own.node.threads_named("warm") == 0).then_some(())
     });
     let before = read_bytes();
-    quoratectl::ok(&["defrag", &format!("--endpoints={}", own.node.config.client_url())]);
+    let endpoints = format!("--endpoints={}", own.node.config.client_url());
+    // A defragmentation runs at low priority, so it can outlast the default of 5 s beside other tests.
+    quoratectl::ok(&["defrag", &endpoints, "--command-timeout=60s"]);
     wait::until("the member to have read both files", cluster::LIMIT, || {
         (read_bytes() - before >= 2 * KEYS * VALUE_BYTES).then_some(())
     });
