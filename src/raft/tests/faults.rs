@@ -7,6 +7,7 @@ mod kit;
 use bytes::Bytes;
 use kit::cluster::Cluster;
 use kit::{Disks, counting, delete, options, put, runtime, until, value};
+use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::{Node, Options, ProposeError, StartError};
 use quorate_store::command::{Command, Reply};
 use quorate_store::testing::{ALL_CASES, MemDisk, Replay, Rng, Survives};
@@ -208,6 +209,14 @@ fn small() -> Disks {
     }
 }
 
+/// Starts a node whose proposals don't expire. On a busy machine, the last clients of [`fill`] wait longer than the
+/// default lifetime, and would get a timeout instead of the refusal.
+fn start_without_expiry(disks: &Disks) -> Arc<Node> {
+    let options = options();
+    let clocks = Arc::new(Clocks::new(options.identity.boot, LONG));
+    disks.try_start(Options { clocks, ..options }).unwrap()
+}
+
 /// A hundred clients put values of 100 KB until each is refused. Returns the number of acknowledged puts.
 async fn fill(node: &Arc<Node>) -> usize {
     let acknowledged = Arc::new(AtomicUsize::new(0));
@@ -245,7 +254,7 @@ async fn once_there_is_room(node: &Node) {
 #[test]
 fn disk_full_recovers_by_itself() {
     let disks = small();
-    let node = disks.start();
+    let node = start_without_expiry(&disks);
     runtime().block_on(async {
         disks.log.set_capacity(Some(disks.log.used() + (24 << 20)));
         let acknowledged = fill(&node).await;
@@ -268,7 +277,7 @@ fn disk_full_recovers_by_itself() {
 #[test]
 fn a_slow_disk_that_fills_up_keeps_room_for_deletes() {
     let disks = small();
-    let node = disks.start();
+    let node = start_without_expiry(&disks);
     runtime().block_on(async {
         disks.log.set_capacity(Some(disks.log.used() + (9 << 20)));
         disks.log.slow_syncs(Duration::from_millis(400));
@@ -284,7 +293,7 @@ fn a_slow_disk_that_fills_up_keeps_room_for_deletes() {
 #[test]
 fn a_full_disk_purges_the_log() {
     let disks = small();
-    let node = disks.start();
+    let node = start_without_expiry(&disks);
     runtime().block_on(async {
         disks.log.set_capacity(Some(disks.log.used() + (24 << 20)));
         fill(&node).await;
