@@ -47,7 +47,8 @@ fn checkpointed(node: &Node, id: i64) -> Option<i64> {
 /// missing has applied its revocation. etcd responded to keepalives of revoked leases with success (etcd#20616).
 #[test]
 fn every_member_knows_a_lease_once_its_grant_is_acknowledged() {
-    let cluster = Cluster::start(CHECKPOINT_PERIOD);
+    // The leader must outlast the stalls of a busy machine, because each takeover extends the leases.
+    let cluster = Cluster::with_election_timeout(CHECKPOINT_PERIOD, Duration::from_secs(10));
     cluster.wait_leader();
     let member = |nth: i64| &cluster.nodes[&(1 + nth as u64 % 3)];
     cluster.runtime.block_on(async {

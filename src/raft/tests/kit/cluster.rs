@@ -131,6 +131,10 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn start(checkpoint_period: Duration) -> Self {
+        Self::with_election_timeout(checkpoint_period, ELECTION)
+    }
+
+    pub fn with_election_timeout(checkpoint_period: Duration, election_timeout: Duration) -> Self {
         let runtime = runtime();
         let wires = Arc::new(MemoryNetwork::default());
         let all = BTreeSet::from([1, 2, 3]);
@@ -153,7 +157,7 @@ impl Cluster {
                 identity,
                 founders: all.clone(),
                 heartbeat: ELECTION / 10,
-                election_timeout: ELECTION,
+                election_timeout,
                 lease_checkpoint_period: checkpoint_period,
                 network: Arc::new(ends),
                 ..options()
