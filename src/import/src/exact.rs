@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_client::StatusExt;
 use quorate_client::v2::keys::{Presence, presence};
+use quorate_client::{Client, StatusExt};
 use quorate_stream::cutover::Transfer;
 use quorate_stream::destination::Destination;
 use quorate_stream::format_time;
@@ -168,8 +168,8 @@ impl Pair {
         if stop_writes && !finished.is_fenced {
             ensure!(finished.keys != ImportedKeys::Changed, REHEARSED);
             let ids = leases::list(self.source.client()?).await.map_err(Error::Source)?;
-            let expiry = Expiry::of_copies(self.destination.client().await?, ids).await;
-            let expiry = expiry.map_err(Error::Destination)?.context(REHEARSED)?;
+            let read_expiry = async |client: &Client| Expiry::of_copies(client, ids.clone()).await;
+            let expiry = self.destination.with_client(read_expiry).await?.context(REHEARSED)?;
             let cutover = Cutover::of_v3(from, true, &*self.reporter).await?;
             let outcome = cutover
                 .run(&mut Copied(&self.source, finished.revision), &*self.reporter)

@@ -48,20 +48,16 @@ impl Destination {
         self.failure.borrow().clone()
     }
 
-    /// The client whose credentials work now.
-    pub async fn client(&self) -> Result<&Client, Error> {
-        self.status().await?;
-        Ok(&self.clients[self.current.get()])
-    }
-
     /// Makes one attempt with each of the credentials.
-    pub(crate) async fn send_once<C: Call>(&self, request: C) -> Result<C::Response, Status> {
-        let response = self.clients[self.current.get()].send(request.clone()).await;
+    async fn attempt<T>(&self, requests: impl AsyncFn(&Client) -> Result<T, Status>) -> Result<T, Status> {
+        // Read only once, because a concurrent attempt may switch the credentials while this one waits.
+        let first = self.current.get();
+        let response = requests(&self.clients[first]).await;
         if !response.as_ref().is_err_and(is_denied) || self.clients.len() == 1 {
             return response;
         }
-        let other = 1 - self.current.get();
-        let second = self.clients[other].send(request).await;
+        let other = 1 - first;
+        let second = requests(&self.clients[other]).await;
         if second.as_ref().is_err_and(is_denied) {
             return response;
         }
@@ -69,11 +65,22 @@ impl Destination {
         second
     }
 
+    pub(crate) async fn send_once<C: Call>(&self, request: C) -> Result<C::Response, Status> {
+        self.attempt(async |client| client.send(request.clone()).await).await
+    }
+
     /// For requests that may run twice.
     pub(crate) async fn send<C: Call>(&self, request: C) -> Result<C::Response, Error> {
+        self.with_client(async |client| client.send(request.clone()).await)
+            .await
+    }
+
+    /// Runs `requests` until the destination is available and accepts the credentials, so they may run twice. No caller
+    /// keeps a client, because each write of the replicator can change which credentials work.
+    pub async fn with_client<T>(&self, requests: impl AsyncFn(&Client) -> Result<T, Status>) -> Result<T, Error> {
         let begun = Instant::now();
         loop {
-            match self.send_once(request.clone()).await {
+            match self.attempt(&requests).await {
                 Err(status) if is_transient(&status) && begun.elapsed() < self.patience => {
                     self.failure.replace(Some(status.message().to_owned()));
                     sleep(RETRY_DELAY).await;
@@ -216,4 +223,35 @@ fn growth(changes: &Changes, is_base: bool) -> usize {
     let records = records.filter(|record| !record.name.starts_with(b"e") && record.name != "s");
     let values = records.filter_map(|record| Some(RECORD_BYTES + record.value.as_ref()?.len()));
     rows + leases.count() * RECORD_BYTES + values.sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_client::Config;
+    use quorate_types::Error as ApiError;
+
+    use super::*;
+
+    /// The source's users have just arrived, and a heartbeat and a comparison are in flight with the former credentials.
+    #[tokio::test(start_paused = true)]
+    async fn a_late_denial_is_retried_with_the_other_credentials() {
+        let dir = tempfile::tempdir().unwrap();
+        let unused = format!("unix://{}", dir.path().join("socket").display());
+        let client = || Client::new(Config::new([&unused])).unwrap();
+        let destination = Destination::new(client(), Some(client()), Duration::ZERO);
+        let request = |delay_ms| {
+            let with_source_credentials = &destination.clients[1];
+            destination.with_client(async move |client| {
+                sleep(Duration::from_millis(delay_ms)).await;
+                if std::ptr::eq(client, with_source_credentials) {
+                    Ok(())
+                } else {
+                    Err(Status::invalid_argument(ApiError::UserEmpty.text()))
+                }
+            })
+        };
+        let (early, late) = tokio::join!(request(1), request(10));
+        early.unwrap();
+        late.unwrap();
+    }
 }

@@ -179,11 +179,9 @@ async fn is_unchanged(
         // Release 0.3 has recorded nothing about them, and neither does a promotion without the source.
         0 if is_fenced => true,
         0 => {
-            let copy = destination.client().await?;
             let theirs = users::list(client).await.map_err(Error::Source)?;
-            leases.is_subset(&leases::list(copy).await.map_err(Error::Destination)?)
-                && (theirs == users::Listing::default()
-                    || theirs == users::list(copy).await.map_err(Error::Destination)?)
+            leases.is_subset(&destination.with_client(leases::list).await?)
+                && (theirs == users::Listing::default() || theirs == destination.with_client(users::list).await?)
         }
         recorded => recorded == verify::digest(&leases, users::version(client).await.map_err(Error::Source)?.number),
     };

@@ -131,7 +131,7 @@ impl Transfer for Promotion<'_> {
             return Ok(true);
         }
         let source = replicator.source.client()?;
-        let destination = replicator.destination.client().await?;
+        let destination = replicator.destination;
         let users_version = async {
             match self.summary.standby.users_version {
                 0 => Ok(users::version(source).await.map_err(Error::Source)?.number),
@@ -140,7 +140,7 @@ impl Transfer for Promotion<'_> {
         };
         let (theirs, own, keys, users_version, (newest, _)) = tokio::try_join!(
             async { leases::list(source).await.map_err(Error::Source) },
-            async { leases::list(destination).await.map_err(Error::Destination) },
+            destination.with_client(leases::list),
             verify::keys(destination),
             users_version,
             replicator.source.position()
@@ -188,8 +188,7 @@ async fn compare_users(replicator: &Replicator<'_>) -> Result<usize, Error> {
         if theirs != users::Listing::default() || are_copied() {
             replicator.wait_for(|progress| progress.checkpoints >= rechecked).await;
         }
-        let destination = replicator.destination.client().await?;
-        if !are_copied() || theirs == users::list(destination).await.map_err(Error::Destination)? {
+        if !are_copied() || theirs == replicator.destination.with_client(users::list).await? {
             return Ok(theirs.roles_of_users.len());
         }
     }

@@ -337,7 +337,7 @@ impl<'a> Replicator<'a> {
             .send(StatusRequest {})
             .await
             .map_err(Error::Source)?;
-        let rows = revisions + verify::keys(self.destination.client().await?).await?.cast_signed();
+        let rows = revisions + verify::keys(self.destination).await?.cast_signed();
         Ok(backlog > ETCD_BACKLOG_MAX || status.db_size_in_use / rows.max(1) * backlog > ETCD_BACKLOG_BYTES_MAX)
     }
 

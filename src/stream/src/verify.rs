@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{Client, Status, StatusExt};
+use quorate_client::{Client, Status};
 use quorate_types::Error as ApiError;
 use quorate_types::proto::etcdserverpb::{HashKvRequest, RangeRequest};
 use quorate_types::proto::quorate::V2Node;
 
 use crate::continuity::differs;
+use crate::destination::Destination;
 use crate::replicator::Replicator;
 use crate::source::v2::V2Api;
 use crate::{Error, pages};
@@ -40,17 +41,20 @@ async fn hash(client: &Client, revision: i64) -> Result<Hash, Status> {
 }
 
 /// The destination's hash of the same history. `None` if it has compacted at another revision.
-async fn hash_like(destination: &Client, source: Hash) -> Result<Option<Hash>, Error> {
+async fn hash_like(destination: &Destination, source: Hash) -> Result<Option<Hash>, Error> {
     // For a compacted revision, a member returns the hash from before that compaction.
     let revision = if source.revision == source.compacted {
         0
     } else {
         source.revision
     };
-    match hash(destination, revision).await {
+    match destination
+        .with_client(async |client| hash(client, revision).await)
+        .await
+    {
         Ok(own) => Ok(Some(own).filter(|own| (own.revision, own.compacted) == (source.revision, source.compacted))),
-        Err(status) if status.is(ApiError::Compacted) => Ok(None),
-        Err(status) => Err(Error::Destination(status)),
+        Err(error) if error.is_refusal(ApiError::Compacted) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
@@ -73,7 +77,7 @@ pub async fn history(replicator: &Replicator<'_>) -> Result<Evidence, Error> {
                 progress.has_reached(theirs.revision) && progress.status.compacted.max(1) >= theirs.compacted
             })
             .await;
-        match hash_like(replicator.destination.client().await?, theirs).await? {
+        match hash_like(replicator.destination, theirs).await? {
             Some(own) if own == theirs => return Ok(Evidence::Hashes(theirs.revision)),
             Some(_) if theirs.compacted == 1 => return Err(differs(theirs.revision)),
             // After a compaction, etcd may hash rows that no client can read: the marker of `--bump-revision`, rows that
@@ -122,14 +126,9 @@ async fn compare_keys(replicator: &Replicator<'_>) -> Result<(), Error> {
 }
 
 /// The number of v3 keys.
-pub async fn keys(destination: &Client) -> Result<u64, Error> {
+pub async fn keys(destination: &Destination) -> Result<u64, Error> {
     let request = RangeRequest::range("\0", "\0").count_only();
-    Ok(destination
-        .send(request)
-        .await
-        .map_err(Error::Destination)?
-        .count
-        .unsigned_abs())
+    Ok(destination.send(request).await?.count.unsigned_abs())
 }
 
 /// A hash of the state that changes without a revision. Never 0.
