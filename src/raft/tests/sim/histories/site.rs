@@ -55,7 +55,7 @@ pub fn run(seed: u64, print: bool, members: u64, steps: impl AsyncFnOnce(&Site))
     };
     let (mut report, panicked) = with_panics(|| in_world(seed, print, plan, live));
     report.seed = seed;
-    report.failure = report.failure.or(panicked);
+    report.failure = panicked.or(report.failure);
     report
 }
 
