@@ -29,6 +29,12 @@ pub enum Proof {
         committed.index, committed.term, other.index, other.term
     )]
     Terms { committed: LogId, other: LogId },
+    #[error("both member {first} and member {second} were elected in term {term}")]
+    TwoLeaders {
+        term: u64,
+        first: MemberId,
+        second: MemberId,
+    },
     #[error("the logs have two different entries {} of term {}", .0.index, .0.term)]
     Content(LogId),
     #[error("the store that has applied more entries lacks a batch of member {0} that the other has applied")]

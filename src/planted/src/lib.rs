@@ -96,6 +96,8 @@ pub enum Bug {
     ContentIgnored,
     /// Members don't compare their newest batches.
     BatchesIgnored,
+    /// A follower does not notice that a term has a second leader.
+    SecondLeaderIgnored,
     /// A follower does not compare an append with its log.
     AppendUnchecked,
     /// A follower does not compare a snapshot with its store.

@@ -6,7 +6,8 @@
 #[cfg(test)]
 mod tests;
 
-use crate::types::{Entry, LogId, TypeConfig, position, to_pos};
+use crate::log_store::decode_vote;
+use crate::types::{Entry, LogId, TypeConfig, Vote, position, to_pos};
 use crate::{batch, offline};
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -59,10 +60,11 @@ impl OwnLog<'_> {
     }
 
     /// Compares a leader's snapshot, which ends with the entry `last`, with what is committed here.
-    pub(crate) fn check_snapshot(self, snapshot: &Received, last: LogId) -> Result<(), Proof> {
+    pub(crate) fn check_snapshot(self, snapshot: &Received, leader: &Vote, last: LogId) -> Result<(), Proof> {
         if planted!(SnapshotUnchecked) {
             return Ok(());
         }
+        self.check_leader(leader)?;
         check_terms(to_message(self.committed()), to_message(to_pos(last)))?;
         for member in self.store.members() {
             let ours = self.store.newest_batch(member.id);
@@ -80,6 +82,7 @@ impl OwnLog<'_> {
         if planted!(AppendUnchecked) {
             return Ok(());
         }
+        self.check_leader(&request.vote)?;
         let committed = to_message(self.committed());
         let ids = request.entries.iter().map(|entry| entry.log_id);
         for id in request.prev_log_id.into_iter().chain(ids).chain(request.leader_commit) {
@@ -99,6 +102,24 @@ impl OwnLog<'_> {
             if own.pos == other && is_other_batch {
                 return Err(Proof::Content(to_message(other)).into());
             }
+        }
+        Ok(())
+    }
+
+    /// Compares a leader with the one that this member knows for that term. Members on older disks have forgotten their
+    /// votes, and can elect a second one. The logs may still agree, but openraft can't order the two leaders, so it
+    /// would neither follow the second one nor depose it.
+    fn check_leader(self, leader: &Vote) -> Result<(), Proof> {
+        // The start has failed if the vote can't be decoded.
+        let saved = self.wal.vote().and_then(|raw| decode_vote(raw).ok());
+        let Some(known) = saved.filter(|vote| vote.committed && !planted!(SecondLeaderIgnored)) else {
+            return Ok(());
+        };
+        let term = leader.leader_id.term;
+        let first = MemberId(known.leader_id.voted_for);
+        let second = MemberId(leader.leader_id.voted_for);
+        if known.leader_id.term == term && first != second {
+            return Err(Proof::TwoLeaders { term, first, second });
         }
         Ok(())
     }

@@ -355,7 +355,9 @@ impl Shared {
         let committed = self.own_log().committed();
         let is_deposed = term < self.voted.term();
         let follows_other = self.view.leader().is_some_and(|leader| leader != voted_for);
-        let has_followed = committed.term == term && committed.index > self.committed_at_start;
+        // After a rollback, the entries of this term may be those of another leader.
+        let has_accepted = self.log.vote().is_ok_and(|saved| saved == Some(*vote));
+        let has_followed = has_accepted && committed.term == term && committed.index > self.committed_at_start;
         !(is_deposed || follows_other || has_followed)
     }
 
@@ -433,7 +435,7 @@ impl IncomingSnapshot {
     }
 
     async fn install_in_place(self, received: Received) -> Result<pb::Vote, Refusal> {
-        let comparison = self.shared.own_log().check_snapshot(&received, self.last);
+        let comparison = self.shared.own_log().check_snapshot(&received, &self.vote, self.last);
         let snapshot = received_snapshot(received)
             .map_err(|error| refusal(Reason::Malformed, format!("the snapshot can't be read: {error}")))?;
         if snapshot.meta.last_log_id != Some(self.last) {

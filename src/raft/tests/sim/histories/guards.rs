@@ -229,6 +229,34 @@ fn checksums_show_it_if_the_majority_has_used_a_term_again() {
     });
 }
 
+/// Members 1 and 2 forget the term that `first_leader` has led, and elect member 1 in it. They lose no write, so member
+/// 3 has the same entries as they have.
+async fn elect_a_second_leader(site: &Site, first_leader: u64) {
+    let copies = [1, 2].map(|member| site.copy(member));
+    site.hand_over(first_leader).await;
+    site.cut(3, &[1, 2]);
+    copies.into_iter().for_each(|copy| site.put_back(copy));
+    site.start_and_settle(&[1, 2]).await;
+    site.write(1, 3).await;
+}
+
+#[test]
+fn a_member_that_knows_another_leader_of_the_term_steps_aside() {
+    for first_leader in [2, 3] {
+        for restarts in [true, false] {
+            needs(Bug::SecondLeaderIgnored, 3, async |site| {
+                elect_a_second_leader(site, first_leader).await;
+                if restarts {
+                    site.stop(&[3]);
+                }
+                site.world.env.net.heal();
+                site.start_and_settle(&[3]).await;
+                site.expect_diverged(3);
+            });
+        }
+    }
+}
+
 #[test]
 fn batches_show_it_after_a_purge() {
     needs(Bug::BatchesIgnored, 3, async |site| {
