@@ -64,7 +64,6 @@ impl OwnLog<'_> {
         if planted!(SnapshotUnchecked) {
             return Ok(());
         }
-        self.check_leader(leader)?;
         check_terms(to_message(self.committed()), to_message(to_pos(last)))?;
         for member in self.store.members() {
             let ours = self.store.newest_batch(member.id);
@@ -73,7 +72,7 @@ impl OwnLog<'_> {
         match epochs::compare(&self.store.applied_epochs(), &snapshot.applied_epochs()) {
             Relation::Forked(proof) => Err(proof),
             // A new member has no epochs, and needs the snapshot.
-            Relation::Same | Relation::Behind | Relation::Unknown(_) => Ok(()),
+            Relation::Same | Relation::Behind | Relation::Unknown(_) => self.check_leader(leader),
         }
     }
 
@@ -82,7 +81,6 @@ impl OwnLog<'_> {
         if planted!(AppendUnchecked) {
             return Ok(());
         }
-        self.check_leader(&request.vote)?;
         let committed = to_message(self.committed());
         let ids = request.entries.iter().map(|entry| entry.log_id);
         for id in request.prev_log_id.into_iter().chain(ids).chain(request.leader_commit) {
@@ -103,12 +101,13 @@ impl OwnLog<'_> {
                 return Err(Proof::Content(to_message(other)).into());
             }
         }
-        Ok(())
+        Ok(self.check_leader(&request.vote)?)
     }
 
     /// Compares a leader with the one that this member knows for that term. Members on older disks have forgotten their
     /// votes, and can elect a second one. The logs may still agree, but openraft can't order the two leaders, so it
-    /// would neither follow the second one nor depose it.
+    /// would neither follow the second one nor depose it. This check comes last, because the other proofs also tell the
+    /// operator where the logs differ.
     fn check_leader(self, leader: &Vote) -> Result<(), Proof> {
         // The start has failed if the vote can't be decoded.
         let saved = self.wal.vote().and_then(|raw| decode_vote(raw).ok());

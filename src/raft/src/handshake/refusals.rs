@@ -97,9 +97,10 @@ impl Handshake {
         }
         let own = self.identity.member;
         (self.on_verdict)(Verdict::Diverged(format!(
-            "this member has writes that the other members have lost, and can't join them. To continue without these \
-             writes, run `quoratectl member remove {own}`, empty this member's data directory and add it again. To \
-             keep them, stop the other members and start this one with --force-new-cluster"
+            "this member probably has writes that the other members have lost, and can't join them. To continue without \
+             these writes, run `quoratectl member remove {own}`, empty this member's data directory and add it again. To \
+             keep them, stop the other members and start this one with --force-new-cluster, which drops the writes that \
+             the others have accepted since their rollback"
         )));
     }
 }

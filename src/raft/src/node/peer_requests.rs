@@ -353,10 +353,11 @@ impl Shared {
     fn is_new_leader(&self, vote: &Vote) -> bool {
         let LeaderId { term, voted_for } = vote.leader_id;
         let committed = self.own_log().committed();
+        // After a rollback, the entries of this term may be those of another leader. The vote is read before the term,
+        // so that an election in between counts as deposing this leader.
+        let has_accepted = self.log.vote().is_ok_and(|saved| saved == Some(*vote));
         let is_deposed = term < self.voted.term();
         let follows_other = self.view.leader().is_some_and(|leader| leader != voted_for);
-        // After a rollback, the entries of this term may be those of another leader.
-        let has_accepted = self.log.vote().is_ok_and(|saved| saved == Some(*vote));
         let has_followed = has_accepted && committed.term == term && committed.index > self.committed_at_start;
         !(is_deposed || follows_other || has_followed)
     }
