@@ -51,7 +51,8 @@ fn check_terms_and_batches(own: MemberId, ours: &Findings, peer: MemberId, their
     check_batches(own, ours.of_own, theirs.of_receiver)
 }
 
-fn compare_content(ours: Option<u32>, theirs: Option<Fingerprint>) -> Relation {
+/// `ours` is the checksum here of the entry that the fingerprint names.
+pub fn compare_content(ours: Option<u32>, theirs: Option<Fingerprint>) -> Relation {
     let Fingerprint { id, checksum } = theirs.unwrap_or_default();
     match (id, ours.zip(checksum)) {
         (Some(_), Some((ours, theirs))) if ours == theirs || planted!(ContentIgnored) => Relation::Same,

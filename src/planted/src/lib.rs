@@ -96,10 +96,18 @@ pub enum Bug {
     ContentIgnored,
     /// Members don't compare their newest batches.
     BatchesIgnored,
+    /// A follower does not compare the entries that precede an append.
+    PrecedingIgnored,
+    /// A member adopts a vote for itself that only a peer remembers.
+    ForgottenVoteResumed,
+    /// A link is not checked again when the responder gets its lineage.
+    LateLineageIgnored,
     /// A follower does not notice that a term has a second leader.
     SecondLeaderIgnored,
     /// A follower does not compare an append with its log.
     AppendUnchecked,
+    /// A follower does not compare the lineage of a snapshot.
+    SnapshotLineageIgnored,
     /// A follower does not compare a snapshot with its store.
     SnapshotUnchecked,
     /// A directory that has started under other URLs acts for its member before a peer has reached it.

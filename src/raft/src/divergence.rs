@@ -12,7 +12,7 @@ use crate::{batch, offline};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
-use quorate_history::log::{self, Findings, check_batches, check_terms};
+use quorate_history::log::{self, Findings, check_batches, check_terms, compare_content};
 use quorate_history::{Proof, Relation, epochs};
 use quorate_store::{Received, Store, planted};
 use quorate_types::MemberId;
@@ -64,6 +64,11 @@ impl OwnLog<'_> {
         if planted!(SnapshotUnchecked) {
             return Ok(());
         }
+        // A founder that has no lineage yet passes every handshake, and may have got one during the transfer.
+        let lineages = self.store.founding_lineage().zip(snapshot.founding_lineage());
+        if lineages.is_some_and(|(ours, theirs)| ours != theirs) && !planted!(SnapshotLineageIgnored) {
+            return Err(Proof::Lineage);
+        }
         check_terms(to_message(self.committed()), to_message(to_pos(last)))?;
         for member in self.store.members() {
             let ours = self.store.newest_batch(member.id);
@@ -76,8 +81,12 @@ impl OwnLog<'_> {
         }
     }
 
-    /// Compares an append with this log. Reads entries only if the leader sends some that this member has already.
-    pub(crate) fn check_append(self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), AppendError> {
+    /// Compares an append with this log. Reads entries only if the leader sends or names some that this member has.
+    pub(crate) fn check_append(
+        self,
+        request: &AppendEntriesRequest<TypeConfig>,
+        preceding: &[Fingerprint],
+    ) -> Result<(), AppendError> {
         if planted!(AppendUnchecked) {
             return Ok(());
         }
@@ -92,7 +101,7 @@ impl OwnLog<'_> {
         let is_repeated = |entry: &&Entry| stored.contains(&position(entry.log_id.index));
         for sent in request.entries.iter().filter(is_repeated) {
             let other = to_pos(sent.log_id);
-            let own = self.entry(other.index).ok_or(AppendError::Unreadable(other.index))?;
+            let own = read_entry(self.wal, other.index).ok_or(AppendError::Unreadable(other.index))?;
             if other.index <= committed_in_log {
                 check_terms(to_message(own.pos), to_message(other))?;
             }
@@ -101,7 +110,22 @@ impl OwnLog<'_> {
                 return Err(Proof::Content(to_message(other)).into());
             }
         }
+        self.check_preceding(preceding)?;
         Ok(self.check_leader(&request.vote)?)
+    }
+
+    /// Compares the [`preceding_fingerprints`] of an append with this log.
+    fn check_preceding(self, preceding: &[Fingerprint]) -> Result<(), Proof> {
+        if planted!(PrecedingIgnored) {
+            return Ok(());
+        }
+        for &theirs in preceding.iter().take(PRECEDING_MAX) {
+            let ours = theirs.id.and_then(|id| self.checksum(from_message(id)));
+            if let Relation::Forked(proof) = compare_content(ours, Some(theirs)) {
+                return Err(proof);
+            }
+        }
+        Ok(())
     }
 
     /// Compares a leader with the one that this member knows for that term. Members on older disks have forgotten their
@@ -127,7 +151,7 @@ impl OwnLog<'_> {
     fn committed_at(self, index: u64) -> Option<pb::LogId> {
         // Not `self.committed()`: after a snapshot, the log may still have uncommitted entries that the store has passed.
         self.wal.committed().filter(|pos| pos.index >= index)?;
-        self.entry(index).map(|entry| to_message(entry.pos))
+        read_entry(self.wal, index).map(|entry| to_message(entry.pos))
     }
 
     /// The log's record of the committed entry is not synced, so the store may be ahead of it.
@@ -148,19 +172,47 @@ impl OwnLog<'_> {
     }
 
     fn checksum(self, pos: LogPos) -> Option<u32> {
-        let entry = self.entry(pos.index).filter(|entry| entry.pos == pos)?;
+        let entry = read_entry(self.wal, pos.index).filter(|entry| entry.pos == pos)?;
         checksum(entry.payload)
     }
+}
 
-    /// `None`: the log does not have the entry, or can't read it.
-    fn entry(self, index: u64) -> Option<quorate_wal::Entry> {
-        let (purged, last) = self.wal.state();
-        if index <= purged.map_or(0, |pos| pos.index) || index > last?.index {
-            return None;
-        }
-        let found = self.wal.read(index..index + 1, 1);
-        found.ok()?.into_iter().find(|entry| entry.pos.index == index)
+/// `None`: the log does not have the entry, or can't read it.
+fn read_entry(wal: &Wal, index: u64) -> Option<quorate_wal::Entry> {
+    let (purged, last) = wal.state();
+    if index <= purged.map_or(0, |pos| pos.index) || index > last?.index {
+        return None;
     }
+    let found = wal.read(index..index + 1, 1);
+    found.ok()?.into_iter().find(|entry| entry.pos.index == index)
+}
+
+/// Bounds the reads for one append. Only a run of elections without a write needs more than two.
+const PRECEDING_MAX: usize = 8;
+
+/// Identifies the entries of earlier terms that a leader's append continues, newest first.
+///
+/// Raft takes two logs for equal up to an entry whose term and index are equal. But a majority on older disks can use a
+/// term again, and a link that has passed its handshake before then stays open. The list ends with a batch, because the
+/// empty entries of two histories are alike.
+pub(crate) fn preceding_fingerprints(wal: &Wal, request: &AppendEntriesRequest<TypeConfig>) -> Vec<Fingerprint> {
+    let mut fingerprints = Vec::new();
+    let is_inherited = |prev: &LogId| prev.leader_id.term < request.vote.leader_id.term;
+    let Some(prev) = request.prev_log_id.filter(is_inherited) else {
+        return fingerprints;
+    };
+    let indexes = (1..=position(prev.index)).rev().take(PRECEDING_MAX);
+    for entry in indexes.map_while(|index| read_entry(wal, index)) {
+        let is_batch = matches!(batch::decode(entry.payload.clone()), Ok(EntryPayload::Normal(_)));
+        fingerprints.push(Fingerprint {
+            id: Some(to_message(entry.pos)),
+            checksum: checksum(entry.payload),
+        });
+        if is_batch {
+            break;
+        }
+    }
+    fingerprints
 }
 
 /// Bytes of an entry that its checksum covers. They include the origin of a batch, which no other batch has.

@@ -14,7 +14,7 @@ mod refusals;
 
 pub use self::contacts::Contact;
 use self::contacts::Contacts;
-pub use self::greetings::{CheckedLink, Route};
+pub use self::greetings::{CheckedLink, Route, UncheckedLineage};
 pub use self::own_lineage::{IdentityFile, OwnLineage};
 use crate::Node;
 use crate::divergence::OwnLog;
@@ -25,7 +25,7 @@ use crate::peer::incarnations::SeenIncarnations;
 use parking_lot::Mutex;
 use quorate_history::link::{self, Decision};
 use quorate_history::place::Place;
-use quorate_history::{Boot, Incarnation, Relation, rollback};
+use quorate_history::{Boot, Incarnation, Proof, Relation, rollback};
 use quorate_store::Store;
 use quorate_types::proto::quorate::peer::{LogId, MemberState, Refused, Witnessed};
 use quorate_types::{Lineage, MemberId};
@@ -228,13 +228,7 @@ impl Handshake {
         let (reason, text) = match decision {
             Decision::Link => return Ok(()),
             Decision::MayBeCopy => (Reason::Unspecified, self.advice_for_copy()),
-            Decision::OtherLineage(proof) => (
-                Reason::OtherLineage,
-                format!(
-                    "members {own} and {peer} are of different lineages, because {proof}: decide which data count, and \
-                     replace the other member with an empty one"
-                ),
-            ),
+            Decision::OtherLineage(proof) => return Err(self.other_lineage(peer, proof)),
             Decision::Diverged(_) => (
                 Reason::Diverged,
                 format!(
@@ -251,6 +245,15 @@ impl Handshake {
             ),
         };
         Err(refusal(reason, text))
+    }
+
+    fn other_lineage(&self, peer: MemberId, proof: Proof) -> Refused {
+        let own = self.identity.member;
+        let text = format!(
+            "members {own} and {peer} are of different lineages, because {proof}: decide which data count, and replace \
+             the other member with an empty one"
+        );
+        refusal(Reason::OtherLineage, text)
     }
 
     fn link_facts(&self, peer: MemberId, theirs: &MemberState) -> link::Facts {

@@ -134,6 +134,10 @@ impl LogStore {
         self.wal.is_cached(position(index))
     }
 
+    pub(crate) fn wal(&self) -> &Wal {
+        &self.wal
+    }
+
     /// The newest term in which this member has voted.
     pub fn voted(&self) -> VotedTerm {
         self.voted.clone()

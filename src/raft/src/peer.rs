@@ -9,6 +9,7 @@
 //! * [`Network`] — the transport: sends requests to peers and returns their responses;
 //! * [`message`] — converts openraft's types to messages and back;
 //! * [`network`] — sends openraft's requests; `append_window` limits the appends in flight;
+//! * `forgotten_votes` — the votes for this member that only its peers remember;
 //! * [`exits`] — the peers whose processes seem to have ended;
 //! * [`clocks`] — readings of other members' clocks, so that a leader can tell how old a batch is;
 //! * [`incarnations`] — the data directories of members that have not published theirs yet;
@@ -23,6 +24,7 @@ mod append_window;
 mod backlog;
 pub mod clocks;
 pub mod exits;
+mod forgotten_votes;
 pub mod incarnations;
 pub mod message;
 pub mod network;

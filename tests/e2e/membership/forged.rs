@@ -246,6 +246,7 @@ async fn links(lie: &ForgedIdentity) {
             prev,
             entries,
             commit,
+            ..Append::default()
         })
     };
     let term = lie.term;
@@ -283,9 +284,7 @@ async fn links(lie: &ForgedIdentity) {
         // Requests in the name of another member, and incomplete ones.
         Body::Append(Append {
             vote: vote(term, lie.hello.to, true),
-            prev: None,
-            entries: vec![],
-            commit: None,
+            ..Append::default()
         }),
         Body::Append(Append::default()),
         Body::Vote(asks(vote(term + 1, lie.hello.to, false), None)),

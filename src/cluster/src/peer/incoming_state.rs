@@ -3,7 +3,7 @@
 use super::incoming_streams::IncomingStreams;
 use super::reverse_streams::Offers;
 use super::snapshot_slot::SnapshotSlot;
-use quorate_raft::handshake::{Handshake, Route};
+use quorate_raft::handshake::{Handshake, Route, UncheckedLineage};
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{Reason, Response};
 use quorate_telemetry::latency::conditions::Conditions;
@@ -55,6 +55,11 @@ impl PeerPort {
     ) -> Result<Response, pb::Refused> {
         let (service, handshake) = self.running()?;
         handshake.admit(service, hello, state, route)
+    }
+
+    pub(super) fn check_request(&self, peer: u64, unchecked: &mut UncheckedLineage) -> Result<(), pb::Refused> {
+        let (_, handshake) = self.running()?;
+        handshake.check_request(peer, unchecked)
     }
 
     /// Wraps a response to a peer, with this member's state where the protocol has it.

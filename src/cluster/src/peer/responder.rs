@@ -12,7 +12,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use prost::Message;
-use quorate_raft::handshake::Route;
+use quorate_raft::handshake::{Route, UncheckedLineage};
 use quorate_raft::peer::{APPENDS_MAX, BoxFuture, Reason, Request, Response};
 use quorate_telemetry::metrics::peers::Peer;
 use quorate_types::proto::quorate::peer as pb;
@@ -59,6 +59,7 @@ pub(super) struct Responder {
     responses: h2::SendStream<Bytes>,
     /// `None` until the peer's hello was accepted.
     hello: Option<Arc<pb::Hello>>,
+    lineage: UncheckedLineage,
     /// The peer's metrics; `None` until its hello was accepted.
     peer: Option<Arc<Peer>>,
     _counted: Option<IncomingStream>,
@@ -88,6 +89,7 @@ impl Responder {
             reader: Reader::new(requests),
             responses,
             hello: None,
+            lineage: UncheckedLineage::default(),
             peer: None,
             _counted: None,
             in_flight: FuturesUnordered::new(),
@@ -209,6 +211,9 @@ impl Responder {
         let bytes = request.encoded_len();
         let (peer, response) = match (&self.hello, request.body) {
             (None, Some(Request::Hello(hello))) => (hello.from, self.greet(hello, request.state.as_deref())),
+            (Some(hello), Some(_)) if let Err(refused) = self.port.check_request(hello.from, &mut self.lineage) => {
+                (hello.from, Response::Refused(refused))
+            }
             (Some(hello), Some(request)) => {
                 let hello = hello.clone();
                 let port = self.port.clone();
@@ -244,6 +249,7 @@ impl Responder {
                 self.peer = Some(self.port.metrics.peer(hello.from));
                 self._counted = Some(self.port.streams.open(hello.from));
                 self.hello = Some(Arc::new(hello));
+                self.lineage = UncheckedLineage::of(state);
                 welcome
             }
             Err(refused) => {

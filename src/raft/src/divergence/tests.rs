@@ -9,6 +9,9 @@ use std::sync::{Arc, mpsc};
 /// An entry of a test log: its term, and a number that tells batches apart.
 type Written = (u64, u64);
 
+/// The number of a new leader's empty entry.
+const BLANK: u64 = 0;
+
 struct Member {
     disk: FaultyDisk,
     wal: Wal,
@@ -70,12 +73,26 @@ impl Member {
     }
 
     fn check_append(&self, written: &[Written]) -> Result<(), AppendError> {
-        self.log().check_append(&AppendEntriesRequest {
+        let request = AppendEntriesRequest {
             vote: Vote::new_committed(9, 1),
             prev_log_id: None,
             entries: entries(written),
             leader_commit: None,
-        })
+        };
+        self.log().check_append(&request, &[])
+    }
+
+    /// Checks an append that continues the whole log of a leader of term 9.
+    fn check_continuation(&self, leader: &Self) -> Result<(), AppendError> {
+        let (_, last) = leader.wal.state();
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(9, 1),
+            prev_log_id: last.map(|pos| log_id(pos.term, pos.index - 1)),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let preceding = preceding_fingerprints(&leader.wal, &request);
+        self.log().check_append(&request, &preceding)
     }
 }
 
@@ -86,9 +103,13 @@ fn entries(written: &[Written]) -> Vec<Entry> {
             boot: 1,
             sequence,
         };
+        let payload = match sequence {
+            BLANK => EntryPayload::Blank,
+            _ => EntryPayload::Normal(Batch::seal(Batch::buffer(0), origin, 1)),
+        };
         Entry {
             log_id: log_id(term, index),
-            payload: EntryPayload::Normal(Batch::seal(Batch::buffer(0), origin, 1)),
+            payload,
         }
     };
     (0..).zip(written).map(entry).collect()
@@ -107,6 +128,25 @@ fn a_lagging_member_and_an_uncommitted_tail_contradict_nothing() {
         assert_eq!(member.check(&leader), Ok(()));
         assert_eq!(leader.check(member), Ok(()));
         assert_eq!(member.check_append(&[(1, 1), (1, 2), (3, 3)]), Ok(()));
+    }
+}
+
+#[test]
+fn an_append_must_continue_the_same_content() {
+    let leader = Member::new(&[(1, 1), (1, 2), (2, BLANK), (3, BLANK)], 1);
+    let content = |term, index| Err(Proof::Content(at(term, index)).into());
+    for (written, expected) in [
+        (&[(1, 1), (1, 2), (2, BLANK), (3, BLANK)][..], Ok(())),
+        (&[(1, 1)], Ok(())),
+        (&[(1, 1), (1, 2), (1, 7), (1, 8)], Ok(())),
+        (&[(1, 1), (1, 2), (2, BLANK), (3, 7)], content(3, 4)),
+        (&[(1, 1), (1, 7), (2, BLANK), (3, BLANK)], content(1, 2)),
+    ] {
+        assert_eq!(
+            Member::new(written, 1).check_continuation(&leader),
+            expected,
+            "{written:?}"
+        );
     }
 }
 

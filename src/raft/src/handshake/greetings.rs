@@ -4,17 +4,19 @@
 //!   requester                              responder
 //!   greeting_for ────────── hello ───────► admit
 //!   welcomed, or refused ◄─ welcome ────── state_with
+//!                ────────── request ─────► check_request
 //!   CheckedLink::pong ◄──── pong ───────── state_with
 //! ```
 
 use super::Handshake;
 use crate::node::peer_requests::{Service, refusal};
 use crate::peer::{Reason, Response};
-use quorate_history::{Boot, place};
+use quorate_history::lineage::{self, Origin};
+use quorate_history::{Boot, Relation, place};
 use quorate_store::command::FIRST_LEVEL;
 use quorate_store::planted;
-use quorate_types::MemberId;
 use quorate_types::proto::quorate::peer::{Hello, MemberState, Refused, Welcome};
+use quorate_types::{Lineage, MemberId};
 use std::sync::Arc;
 
 /// How requests get to their responder.
@@ -42,7 +44,33 @@ impl CheckedLink {
     }
 }
 
+/// The lineage in a peer's hello, until this member has one to compare it with.
+#[derive(Default)]
+pub struct UncheckedLineage(Option<Lineage>);
+
+impl UncheckedLineage {
+    pub fn of(hello: Option<&MemberState>) -> Self {
+        Self(hello.and_then(|state| Origin::of(state).lineage))
+    }
+}
+
 impl Handshake {
+    /// Checks each request on an admitted link. A founder admits any peer of its base while it has no lineage, and that
+    /// peer would learn of the difference only from its next pong. An error ends the connection.
+    pub fn check_request(&self, peer: u64, unchecked: &mut UncheckedLineage) -> Result<(), Refused> {
+        let Some(theirs) = unchecked.0.filter(|_| !planted!(LateLineageIgnored)) else {
+            return Ok(());
+        };
+        let Some(ours) = self.lineage.get() else {
+            return Ok(());
+        };
+        match lineage::compare(Origin::with_lineage(ours.0), Origin::with_lineage(theirs.0)) {
+            Relation::Forked(proof) => return Err(self.other_lineage(MemberId(peer), proof)),
+            Relation::Same | Relation::Behind | Relation::Unknown(_) => unchecked.0 = None,
+        }
+        Ok(())
+    }
+
     /// Returns the welcome for a peer that may open a link.
     pub fn admit(
         &self,

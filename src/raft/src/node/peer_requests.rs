@@ -178,9 +178,10 @@ impl Service {
         Ok(match request {
             Request::Hello(_) => return Err(refusal(Reason::Malformed, "a second hello")),
             Request::Ping(_) => self.pong(),
-            Request::Append(append) => {
+            Request::Append(mut append) => {
+                let preceding = std::mem::take(&mut append.preceding);
                 let request = message::get_append(append).map_err(|error| malformed(&error))?;
-                self.check_append(from, &request)?;
+                self.check_append(from, &request, &preceding)?;
                 // Record the leader's message before openraft handles it. Otherwise `leader_tracking` could see the new
                 // leader first, and take it for one that this member has had no contact with.
                 self.shared
@@ -284,7 +285,12 @@ impl Service {
     }
 
     /// Refuses an append in the name of another leader, and one that this member must not add to its log.
-    fn check_append(&self, from: &pb::Hello, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
+    fn check_append(
+        &self,
+        from: &pb::Hello,
+        request: &AppendEntriesRequest<TypeConfig>,
+        preceding: &[pb::Fingerprint],
+    ) -> Result<(), Refusal> {
         check_candidate(from, &request.vote)?;
         self.check_levels(request)?;
         // The sender was deposed and does not know it yet. Its uncommitted entries may differ from those here, and
@@ -292,7 +298,7 @@ impl Service {
         if request.vote.leader_id.term < self.shared.voted.term() {
             return Ok(());
         }
-        let proof = match self.shared.own_log().check_append(request) {
+        let proof = match self.shared.own_log().check_append(request, preceding) {
             Ok(()) => return Ok(()),
             Err(AppendError::Forked(proof)) => proof,
             Err(error @ AppendError::Unreadable(_)) => return Err(refusal(Reason::NotReady, error.to_string())),

@@ -212,6 +212,7 @@ impl Node {
         let holds = PurgeHolds::default();
         let transfers = machine.transfers();
         let peers = Peers {
+            member,
             network: network.clone(),
             holds: holds.clone(),
             transfers: transfers.clone(),

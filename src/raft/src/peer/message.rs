@@ -98,6 +98,7 @@ pub fn put_append(request: AppendEntriesRequest<TypeConfig>) -> pb::Append {
         prev: request.prev_log_id.as_ref().map(put_log_id),
         entries: request.entries.into_iter().map(entry).collect(),
         commit: request.leader_commit.as_ref().map(put_log_id),
+        preceding: Vec::new(),
     }
 }
 
@@ -280,6 +281,7 @@ mod tests {
                 committed: true,
             }),
             prev: prev.map(id),
+            preceding: Vec::new(),
             entries: entries
                 .iter()
                 .map(|(term, index)| pb::Entry {

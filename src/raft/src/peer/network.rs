@@ -1,11 +1,13 @@
 //! Sends openraft's requests to peers: openraft's network traits, implemented on [`Network`].
 
 use super::append_window::{SentAppend, in_window};
+use super::forgotten_votes::ForgottenVotes;
 use super::message::{self, AppendRange, Malformed};
 use super::purge_holds::PurgeHolds;
 use super::slow_followers::{MatchIndex, unless_lagging};
 use super::transfers::{Transfer, Transfers};
 use super::{Backlog, Lane, Network, PeerError, Reason, Reply, Request, Response};
+use crate::divergence::preceding_fingerprints;
 use crate::feature_levels::Levels;
 use crate::log_store::LogStore;
 use crate::priorities::Priorities;
@@ -13,7 +15,7 @@ use crate::snapshot::SnapshotData;
 use crate::types::{Entry, TypeConfig, Vote, position};
 use crate::vote_latencies::ElectionTimings;
 use crate::write_throttle::WriteThrottle;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -44,6 +46,7 @@ const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Creates a client for each peer. All clients share the links.
 pub struct Peers {
+    pub(crate) member: u64,
     pub network: Arc<dyn Network>,
     pub holds: PurgeHolds,
     pub(crate) transfers: Transfers,
@@ -64,6 +67,7 @@ pub struct Peer {
     log: LogStore,
     levels: Arc<Levels>,
     throttle: Arc<WriteThrottle>,
+    forgotten: ForgottenVotes,
     target: u64,
     /// The lane for appends. Within a replication stream, an append without entries reports a commit. It stays on the
     /// lane of the stream, because it must not overtake entries that the follower needs first.
@@ -94,6 +98,11 @@ impl Peers {
             log: self.log.clone(),
             levels: self.levels.clone(),
             throttle: self.throttle.clone(),
+            forgotten: ForgottenVotes {
+                own: self.member,
+                peer: target,
+                voted: self.log.voted(),
+            },
             target,
             lane,
             transfer: None,
@@ -124,7 +133,8 @@ impl Peer {
         {
             info!(voter = format_args!("{:x}", self.target), %error, "could not ask a voter for its vote");
         }
-        let response = read_response(response, read)?;
+        let mut response = read_response(response, read)?;
+        response.vote = self.forgotten.disown(response.vote);
         self.timings.record_latency(self.target, begun.elapsed());
         Ok(response)
     }
@@ -143,8 +153,14 @@ impl Peer {
 
     fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> (AppendRange, Reply) {
         let sent = AppendRange::of(&request);
-        let request = Request::Append(message::put_append(request));
-        (sent, self.network.call(self.target, self.lane, request))
+        // A heartbeat adds no entry, and must not wait for the disk.
+        let preceding = match self.lane {
+            Lane::Log => preceding_fingerprints(self.log.wal(), &request),
+            Lane::Control => Vec::new(),
+        };
+        let mut append = message::put_append(request);
+        append.preceding = preceding;
+        (sent, self.network.call(self.target, self.lane, Request::Append(append)))
     }
 }
 
@@ -203,7 +219,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let (sent, reply) = self.append(rpc);
-        read_append(self.target, sent, reply).await
+        let result = read_append(self.target, sent, reply).await?;
+        Ok(self.forgotten.disown_in(result))
     }
 
     /// Sends requests as they come, without waiting for earlier responses. Responses are returned in the order of the
@@ -226,6 +243,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let purges = self.holds.purges();
         let timed = (self.lane == Lane::Control).then(|| self.timings.clone());
         let network = self.network.clone();
+        let forgotten = self.forgotten.clone();
         let window_bytes = WINDOW_READS * self.log.read_bytes();
         let mut is_first = true;
         let sent = input
@@ -255,7 +273,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 });
                 SentAppend { bytes, response }
             });
-        let responses = in_window(sent, window_bytes);
+        let responses = in_window(sent, window_bytes).map_ok(move |result| forgotten.disown_in(result));
         let responses: BoxStream<'s, _> = if is_log {
             Box::pin(unless_lagging(responses, at, purges, target))
         } else {
@@ -337,7 +355,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             }
         }
         match sent {
-            Ok(vote) => Ok(SnapshotResponse::new(vote)),
+            Ok(vote) => Ok(SnapshotResponse::new(self.forgotten.disown(vote))),
             Err(error @ PeerError::Lost { .. }) => Err(StreamingError::Network(NetworkError::new(&error))),
             Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
         }

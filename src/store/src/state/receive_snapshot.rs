@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_types::Lineage;
 use quorate_types::proto::quorate::peer::{AppliedEpochs, NewestBatch};
 
 use super::load::{Restored, expected_bytes};
@@ -155,6 +156,11 @@ impl Received {
     /// See [`crate::Store::newest_batch`].
     pub fn newest_batch(&self, member: u64) -> Option<NewestBatch> {
         self.restored.shared.newest_batch(member)
+    }
+
+    /// See [`crate::Store::founding_lineage`].
+    pub fn founding_lineage(&self) -> Option<Lineage> {
+        self.restored.shared.tables.read().members.lineage()
     }
 
     pub fn applied_epochs(&self) -> AppliedEpochs {

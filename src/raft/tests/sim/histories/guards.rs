@@ -1,12 +1,14 @@
 //! Each case passes as it is, and fails if its guard is disabled. A guard without such a case should be deleted.
 
 use super::site::{self, BESIDE, LOG_ENTRIES, Site};
-use crate::machine::{ELECTION, ExitReason, Machine};
+use crate::machine::{ELECTION, ExitReason, HEARTBEAT, Machine};
+use crate::net::Event;
 use crate::operator;
 use quorate_store::command::Command;
 use quorate_store::planted_bugs::{Bug, plant};
 use quorate_types::proto::quorate::LeaseGrant;
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 fn needs(disabled: Bug, members: u64, case: impl AsyncFn(&Site)) {
     let report = site::run(0, true, members, &case);
@@ -105,6 +107,50 @@ fn a_member_of_an_earlier_restore_of_the_same_snapshot_waits() {
         site.start_and_settle(&[3]).await;
         site.expect_refusals(3);
     });
+}
+
+/// Member 2 has missed the first restore, so the leader of that one takes it for a founder that is late.
+#[test]
+fn a_founder_refuses_the_leader_of_an_earlier_restore_that_it_has_admitted() {
+    let case = async |site: &Site| {
+        let net = &site.world.env.net;
+        site.stop(&[1, 2, 3]);
+        [1, 3].iter().for_each(|member| site.restore(*member, &[]));
+        site.start_and_settle(&[1, 3]).await;
+        // With a low boot number, the snapshot would lack the newest batch of member 1, which is another proof.
+        for _ in 0..5 {
+            site.stop(&[1]);
+            site.start_and_settle(&[1]).await;
+        }
+        site.hand_over(1).await;
+        site.hand_over(3).await;
+        site.write(3, 3 * LOG_ENTRIES).await;
+
+        [1, 2].iter().for_each(|member| site.restore(*member, &[]));
+        // Member 2 must not learn the old leader's term, or its own would be higher.
+        net.lose_appends_to(Some(2));
+        net.reject(2, 3, true);
+        let transfer = net.next_event(Event::SnapshotBegun);
+        site.start(&[2]);
+        let has_begun = timeout(ELECTION, transfer).await.is_ok();
+        site.expect(has_begun, "the old leader sends a snapshot");
+        site.cut(3, &[1, 2]);
+        net.lose_appends_to(None);
+        site.start(&[1]);
+        while site.world.serving(2).is_none() {
+            sleep(HEARTBEAT).await;
+        }
+        site.expect(site.try_writes(2, 1).await, "the new cluster takes a write");
+        sleep(2 * HEARTBEAT).await;
+        let term = || site.world.serving(2).map(|(_, node)| node.term());
+        let own_term = term();
+        net.heal();
+        settle().await;
+        site.expect(term() == own_term, "the founder does not follow the old leader");
+        site.expect(site.keys(2).len() == 1, "the founder keeps its write");
+    };
+    needs(Bug::SnapshotLineageIgnored, 3, case);
+    needs(Bug::LateLineageIgnored, 3, case);
 }
 
 /// A member that learns of its removal gives its data up, although they may have writes that the survivor lacks.
@@ -255,6 +301,50 @@ fn a_member_that_knows_another_leader_of_the_term_steps_aside() {
             });
         }
     }
+}
+
+/// Member 3 links with member 2 while that is only behind. It does not hear member 1, which uses the term again, and
+/// the logs have the same length when member 2 takes over.
+#[test]
+fn a_leader_does_not_continue_other_entries_with_the_same_terms() {
+    needs(Bug::PrecedingIgnored, 3, async |site| {
+        let copies = [1, 2].map(|member| site.copy(member));
+        site.cut(3, &[1]);
+        while site.world.leader() != Some(2) {
+            sleep(ELECTION).await;
+        }
+        site.write(3, 2).await;
+        copies.into_iter().for_each(|copy| site.put_back(copy));
+        site.start_and_settle(&[1, 2]).await;
+        site.expect_diverged(3);
+    });
+}
+
+/// Only member 3 remembers that member 1 has led a later term. It must return in the middle of an election, so the case
+/// runs with several seeds.
+#[test]
+fn a_candidate_does_not_resume_a_term_that_it_has_forgotten() {
+    let fails = |seed: u64| {
+        let case = async |site: &Site| {
+            let copies = [1, 2].map(|member| site.copy(member));
+            site.hand_over(2).await;
+            site.hand_over(1).await;
+            site.stop(&[3]);
+            copies.into_iter().for_each(|copy| site.put_back(copy));
+            site.world.env.net.slow(2, 1, 100);
+            site.start(&[1, 2]);
+            sleep(Duration::from_millis(5 * seed)).await;
+            site.start(&[3]);
+            settle().await;
+        };
+        site::run(seed, false, 3, case).failure
+    };
+    let first_failure = || (0..60).find_map(fails);
+    assert_eq!(first_failure(), None);
+    plant(Some(Bug::ForgottenVoteResumed));
+    let failure = first_failure();
+    plant(None);
+    assert!(failure.is_some(), "the case passes if the member resumes the term");
 }
 
 #[test]

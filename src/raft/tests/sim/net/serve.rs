@@ -3,7 +3,7 @@
 use super::pipe::{Receiver, Sender};
 use super::{Endpoint, Net, Parties};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorate_raft::handshake::Route;
+use quorate_raft::handshake::{Route, UncheckedLineage};
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
 use quorate_types::proto::quorate::peer::{Hello, MemberState};
@@ -33,6 +33,7 @@ pub async fn serve(
         return;
     }
     let hello = Arc::new(hello);
+    let mut lineage = UncheckedLineage::of(Some(&greeting));
     let mut working = FuturesUnordered::<BoxFuture<(u64, Response)>>::new();
     loop {
         tokio::select! {
@@ -50,6 +51,10 @@ pub async fn serve(
             }
             request = requests.next() => {
                 let Some((number, request)) = request else { return };
+                if let Err(refused) = handshake.check_request(hello.from, &mut lineage) {
+                    working.push(Box::pin(std::future::ready((number, Response::Refused(refused)))));
+                    continue;
+                }
                 net.count(&request);
                 net.trace.mark(&[kind(&request), lane, hello.from, hello.to]);
                 if let Request::Forward(forward) = &request {
