@@ -195,6 +195,9 @@ const PRECEDING_MAX: usize = 8;
 /// Raft takes two logs for equal up to an entry whose term and index are equal. But a majority on older disks can use a
 /// term again, and a link that has passed its handshake before then stays open. The list ends with a batch, because the
 /// empty entries of two histories are alike.
+///
+/// It has only entries that are in memory, because the caller's thread also sends the heartbeats. Older ones need this
+/// check less: a restart is followed by handshakes, and pongs expose a history that has grown for long.
 pub(crate) fn preceding_fingerprints(wal: &Wal, request: &AppendEntriesRequest<TypeConfig>) -> Vec<Fingerprint> {
     let mut fingerprints = Vec::new();
     let is_inherited = |prev: &LogId| prev.leader_id.term < request.vote.leader_id.term;
@@ -202,7 +205,8 @@ pub(crate) fn preceding_fingerprints(wal: &Wal, request: &AppendEntriesRequest<T
         return fingerprints;
     };
     let indexes = (1..=position(prev.index)).rev().take(PRECEDING_MAX);
-    for entry in indexes.map_while(|index| read_entry(wal, index)) {
+    let cached = indexes.take_while(|index| wal.is_cached(*index));
+    for entry in cached.map_while(|index| read_entry(wal, index)) {
         let is_batch = matches!(batch::decode(entry.payload.clone()), Ok(EntryPayload::Normal(_)));
         fingerprints.push(Fingerprint {
             id: Some(to_message(entry.pos)),

@@ -28,14 +28,8 @@ impl Member {
                 .0
         };
         let entries = entries(written);
-        let stored = entries.iter().map(|entry| quorate_wal::Entry {
-            pos: to_pos(entry.log_id),
-            payload: batch::encode(&entry.payload),
-        });
-        let (sender, synced) = mpsc::channel();
         let wal = open();
-        wal.append(stored.collect(), Box::new(move |outcome| sender.send(outcome).unwrap()));
-        synced.recv().unwrap().unwrap();
+        append(&wal, &entries);
         // The log is opened again, so that reads go to the disk.
         drop(wal);
         let wal = open();
@@ -96,6 +90,16 @@ impl Member {
     }
 }
 
+fn append(wal: &Wal, entries: &[Entry]) {
+    let stored = entries.iter().map(|entry| quorate_wal::Entry {
+        pos: to_pos(entry.log_id),
+        payload: batch::encode(&entry.payload),
+    });
+    let (sender, synced) = mpsc::channel();
+    wal.append(stored.collect(), Box::new(move |outcome| sender.send(outcome).unwrap()));
+    synced.recv().unwrap().unwrap();
+}
+
 fn entries(written: &[Written]) -> Vec<Entry> {
     let entry = |(index, &(term, sequence))| {
         let origin = Origin {
@@ -133,7 +137,8 @@ fn a_lagging_member_and_an_uncommitted_tail_contradict_nothing() {
 
 #[test]
 fn an_append_must_continue_the_same_content() {
-    let leader = Member::new(&[(1, 1), (1, 2), (2, BLANK), (3, BLANK)], 1);
+    let leader = Member::new(&[(1, 1)], 1);
+    append(&leader.wal, &entries(&[(1, 1), (1, 2), (2, BLANK), (3, BLANK)])[1..]);
     let content = |term, index| Err(Proof::Content(at(term, index)).into());
     for (written, expected) in [
         (&[(1, 1), (1, 2), (2, BLANK), (3, BLANK)][..], Ok(())),
@@ -148,6 +153,14 @@ fn an_append_must_continue_the_same_content() {
             "{written:?}"
         );
     }
+}
+
+#[test]
+fn a_leader_reads_no_fingerprint_from_its_disk() {
+    let restarted = Member::new(&[(1, 1), (1, 2)], 1);
+    let other = Member::new(&[(1, 1), (1, 7)], 1);
+    assert_eq!(other.check_continuation(&restarted), Ok(()));
+    assert_eq!(other.check(&restarted), Err(Proof::Content(at(1, 2)).into()));
 }
 
 /// The two committed entries could be of one log, so only the longer log has the proof.

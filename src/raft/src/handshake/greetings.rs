@@ -44,7 +44,8 @@ impl CheckedLink {
     }
 }
 
-/// The lineage in a peer's hello, until this member has one to compare it with.
+/// The lineage in a peer's hello, until this member has one to compare it with. If the hello has none, only pongs
+/// compare the lineages.
 #[derive(Default)]
 pub struct UncheckedLineage(Option<Lineage>);
 

@@ -153,7 +153,7 @@ impl Peer {
 
     fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> (AppendRange, Reply) {
         let sent = AppendRange::of(&request);
-        // A heartbeat adds no entry, and must not wait for the disk.
+        // A heartbeat adds no entry.
         let preceding = match self.lane {
             Lane::Log => preceding_fingerprints(self.log.wal(), &request),
             Lane::Control => Vec::new(),
