@@ -1,9 +1,8 @@
 //! The handle to openraft's core. Its type names the state machine, so only modules above that one can use it.
 
+use crate::runtime::watch;
 use crate::state_machine::StateMachine;
 use crate::types::{StoredMembership, TypeConfig, Vote};
-use openraft::alias::WatchReceiverOf;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
 use openraft::{Raft, RaftState};
@@ -24,6 +23,7 @@ pub async fn read_state<T: Send + 'static>(
 }
 
 /// This member's place in the cluster.
+#[derive(Clone)]
 pub struct Role {
     /// The last durable vote.
     pub vote: Vote,
@@ -41,30 +41,39 @@ impl Role {
         }
     }
 
-    fn is_current(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
-        self.vote == metrics.vote
-            && self.leads == metrics.state.is_leader()
-            && self.membership.log_id() == metrics.membership_config.log_id()
+    fn is_same(&self, other: &Self) -> bool {
+        self.vote == other.vote && self.leads == other.leads && self.membership.log_id() == other.membership.log_id()
     }
 }
 
-/// Reports changes of the [`Role`]. openraft's own channel also reports each message of the leader.
-pub struct RoleWatch(WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>);
+/// Reports changes of the [`Role`]. openraft's own channel also reports each message of the leader, so only one task
+/// listens there. Each further one would cost every write a wake-up on every follower.
+#[derive(Clone)]
+pub struct RoleWatch(watch::Receiver<Role>);
 
 impl RoleWatch {
-    pub fn new(raft: &RaftHandle) -> Self {
-        Self(raft.server_metrics())
+    /// The caller must spawn the returned future, which feeds the watch until consensus ends.
+    pub fn new(raft: &RaftHandle) -> (Self, impl Future<Output = ()> + use<>) {
+        let mut metrics = raft.server_metrics();
+        let (sender, receiver) = watch::channel(Role::of(&metrics.borrow_and_update()));
+        let relay = async move {
+            while metrics.changed().await.is_ok() {
+                let role = Role::of(&metrics.borrow_and_update());
+                if !role.is_same(&sender.borrow()) {
+                    sender.send_replace(role);
+                }
+            }
+        };
+        (Self(receiver), relay)
     }
 
     pub fn current(&self) -> Role {
-        Role::of(&self.0.borrow_watched())
+        self.0.borrow().clone()
     }
 
     /// Waits until the role is no longer `seen`. Fails when consensus has ended.
     pub async fn changed(&mut self, seen: &Role) -> Result<(), Fatal<TypeConfig>> {
-        while seen.is_current(&self.0.borrow_and_update()) {
-            self.0.changed().await.map_err(|_| Fatal::Stopped)?;
-        }
-        Ok(())
+        let changed = self.0.wait_for(|role| !role.is_same(seen)).await;
+        changed.map_err(|_| Fatal::Stopped)
     }
 }

@@ -32,8 +32,7 @@ const START_JITTER: Duration = Duration::from_millis(20);
 
 /// Campaigns while no member leads, until consensus ends. `founds`: this start creates the cluster, so its other
 /// members may not be running yet.
-pub(super) async fn run(shared: Arc<Shared>, founds: bool) {
-    let mut roles = RoleWatch::new(&shared.raft);
+pub(super) async fn run(shared: Arc<Shared>, mut roles: RoleWatch, founds: bool) {
     let mut jitter = random_up_to(shared.election_timeout / 4);
     let first = if founds {
         retry_delay(shared.election_timeout, jitter)

@@ -32,11 +32,11 @@ const LOST_PERCENT: u32 = 150;
 /// restart.
 pub(super) async fn run(
     shared: Arc<Shared>,
+    mut roles: RoleWatch,
     on_fatal: Arc<dyn Fn(String) + Send + Sync>,
     heartbeat: Duration,
     found: u64,
 ) {
-    let mut roles = RoleWatch::new(&shared.raft);
     let mut led_term = None;
     let mut takeover_entry = None;
     let mut won: Option<(u64, Instant)> = None;

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::divergence::OwnLog;
 use crate::feature_levels::Levels;
+use crate::handle::RoleWatch;
 use crate::lessor::{CHECKPOINT_PERIOD, Lessor, Monotonic};
 use crate::log_space::LogSpace;
 use crate::log_store::{self, LogStore};
@@ -284,9 +285,12 @@ impl Node {
             on_diverged: options.on_diverged,
         });
         let leadership = shared.view.leadership.subscribe();
+        let (roles, relay_roles) = RoleWatch::new(&shared.raft);
         let mut tasks = vec![
+            runtime::spawn(relay_roles),
             runtime::spawn(leader_tracking::run(
                 shared.clone(),
+                roles.clone(),
                 options.on_fatal,
                 options.heartbeat,
                 found.map_or(0, |vote| vote.leader_id.term),
@@ -307,7 +311,7 @@ impl Node {
             shared.disable_lease(leader).await.map_err(StartError::raft)?;
         }
         let is_new = !shared.raft.is_initialized().await.map_err(StartError::raft)?;
-        tasks.push(runtime::spawn(election_timer::run(shared.clone(), is_new)));
+        tasks.push(runtime::spawn(election_timer::run(shared.clone(), roles, is_new)));
         // The campaign task must run already, because a single voter waits here until it leads.
         shared.found_or_recover(is_new, founders).await?;
         tasks.push(runtime::spawn(lease_expiry::run(shared.clone())));
