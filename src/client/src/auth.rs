@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::AuthenticateRequest;
@@ -11,6 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::client::unary;
+use crate::pool::Pool;
 use crate::status::StatusExt;
 
 /// The metadata key in which etcd's servers look for the token.
@@ -57,6 +59,27 @@ enum TokenState {
     Missing,
     /// `None` if the server has authentication switched off.
     Present(Option<Token>),
+    /// A simple token of etcd. It names the log index of its login, and etcd holds a request until it has applied that
+    /// index. A restore starts the log again, so etcd would neither respond nor refuse the token. The client therefore
+    /// uses it only while a connection from before the login is open.
+    Indexed { token: Token, requested_at: Instant },
+}
+
+impl TokenState {
+    fn after_login(token: Option<Token>, requested_at: Instant) -> Self {
+        match token {
+            Some(token) if names_log_index(&token) => Self::Indexed { token, requested_at },
+            token => Self::Present(token),
+        }
+    }
+
+    fn holds(&self, given: &Option<Token>) -> bool {
+        match self {
+            Self::Missing => false,
+            Self::Present(token) => token == given,
+            Self::Indexed { token, .. } => Some(token) == given.as_ref(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -93,12 +116,17 @@ impl Authenticator {
         }
     }
 
-    /// The token to send. Requests one over `channel` if necessary.
-    pub async fn token(&self, channel: &Channel) -> Result<Option<Token>, Status> {
+    /// The token to send. Requests one over `channel`, which is of `pool`, if necessary.
+    pub async fn token(&self, pool: &Pool, channel: &Channel) -> Result<Option<Token>, Status> {
         let mut state = self.state.lock().await;
-        if let TokenState::Present(token) = &*state {
-            return Ok(token.clone());
+        match &*state {
+            TokenState::Present(token) => return Ok(token.clone()),
+            TokenState::Indexed { token, requested_at } if pool.is_connected_since(*requested_at) => {
+                return Ok(Some(token.clone()));
+            }
+            TokenState::Indexed { .. } | TokenState::Missing => {}
         }
+        let requested_at = Instant::now();
         let [first, second] = self.in_order();
         let token = match log_in(first, channel).await {
             Err(status) if status.is(Error::AuthFailed) && second.has_password() => {
@@ -108,7 +136,7 @@ impl Authenticator {
             }
             result => result?,
         };
-        *state = TokenState::Present(token.clone());
+        *state = TokenState::after_login(token.clone(), requested_at);
         Ok(token)
     }
 
@@ -117,7 +145,7 @@ impl Authenticator {
         let has_password = self.credentials.has_password();
         let mut state = self.state.lock().await;
         // Another request may have got a new token already.
-        if has_password && matches!(&*state, TokenState::Present(now) if now == token) {
+        if has_password && state.holds(token) {
             *state = TokenState::Missing;
         }
         has_password
@@ -139,6 +167,13 @@ async fn log_in(credentials: &Credentials, channel: &Channel) -> Result<Option<T
         Err(status) if status.is(Error::AuthNotEnabled) => Ok(None),
         Err(status) => Err(status),
     }
+}
+
+/// Whether the token is `PREFIX.INDEX`. Quorate's tokens and JSON Web Tokens have more parts. They outlive a restart, so
+/// a reconnection costs no login, which would need a quorum.
+fn names_log_index(token: &Token) -> bool {
+    let parts = token.to_str().ok().and_then(|text| text.split_once('.'));
+    parts.is_some_and(|(_, index)| index.parse::<u64>().is_ok())
 }
 
 fn parse_token(token: &str) -> Result<Token, InvalidToken> {

@@ -260,7 +260,7 @@ impl Client {
         let mut attempt = 1;
         loop {
             let pooled = pool.next(self.connect_timeout).await?;
-            let token = auth.token(&pooled.channel).await;
+            let token = auth.token(pool, &pooled.channel).await;
             let response = match &token {
                 Ok(token) => send_once(pooled.channel.clone(), token).await,
                 Err(status) => Err(status.clone()),
@@ -321,7 +321,7 @@ impl Client {
             Ok(pooled) => pooled,
             Err(status) => return Err(self.classify_stream_error(status, &None).await),
         };
-        let token = match auth.token(&pooled.channel).await {
+        let token = match auth.token(pool, &pooled.channel).await {
             Ok(token) => token,
             Err(status) => return Err(self.classify_stream_error(status, &None).await),
         };

@@ -86,6 +86,12 @@ impl Pool {
         self.opened.load(Ordering::Relaxed)
     }
 
+    /// Whether some connection has stayed open since `moment`.
+    pub fn is_connected_since(&self, moment: Instant) -> bool {
+        let is_older = |link: &Link| matches!(link, Link::Open(pooled) if pooled.opened_at <= moment);
+        self.links.borrow().iter().any(is_older)
+    }
+
     /// The next open connection. If there is none, waits for one as long as `connect_timeout`, and then says why each
     /// endpoint can't be reached.
     pub async fn next(&self, connect_timeout: Duration) -> Result<PooledChannel, Status> {

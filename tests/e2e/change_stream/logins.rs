@@ -7,6 +7,7 @@ use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::quorate::{FollowRequest, Replicate, ReplicationStatusRequest};
 
 use super::history::{Db, put};
+use super::standby::restore_etcd;
 use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
 use crate::support::{TestDir, binary};
 
@@ -140,6 +141,40 @@ fn only_a_change_that_may_hide_a_password_costs_a_snapshot() {
     // In a listing, these look like two revoked roles.
     assert_eq!(change_between_polls(&["user delete app", "user add app:second"]), 2);
     assert!(read("first").unwrap_err().is(Error::AuthFailed));
+}
+
+/// etcd holds a request whose token names a log index that it has not reached, and a restore starts the log again.
+#[test]
+fn a_standby_and_other_clients_log_in_again_after_a_restore_of_etcd() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    // With etcdutl's default token, the restored cluster has the same id.
+    let mut source = Node::start(
+        config(&dir, Binary::oracle())
+            .flag("--bcrypt-cost=4")
+            .flag("--initial-cluster-token=etcd-cluster"),
+    );
+    let standby = start(&dir);
+    as_root(&dir, &source, &ENABLE_AUTH);
+    let writer = Db::login(&source, "root", "pw");
+    // So the later tokens name an index that the restored log does not reach by itself.
+    (0..100).for_each(|_| _ = writer.put("kept", "1", 0));
+    as_root(&dir, &source, &["snapshot save file"]);
+    let reader = Db::login(&source, "root", "pw");
+    let saved = reader.revision();
+    let lost = writer.put("lost", "1", 0);
+    let line = format!(
+        "standby run --from={} --from-user=root:pw --endpoints={}",
+        url(&source),
+        url(&standby)
+    );
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("following");
+
+    restore_etcd(&dir, &mut source, "");
+    assert_has(&run.ends(false), &["the source has another history"]);
+    assert_eq!(Db::login(&standby, "root", "pw").revision(), lost);
+    assert_eq!(reader.revision(), saved);
 }
 
 #[test]

@@ -134,6 +134,21 @@ fn a_promotion_with_the_source_takes_over_from_the_running_command() {
     assert_has(&ok(&dir, &format!("standby run {flags}")), &["has been promoted"]);
 }
 
+/// Restarts etcd on the snapshot `file`.
+pub fn restore_etcd(dir: &TestDir, etcd: &mut Node, flags: &str) {
+    etcd.kill();
+    etcd.wipe();
+    let line = format!("snapshot restore file {flags} {}", member_flags(&etcd.config));
+    let mut etcdutl = Command::new(etcd.config.binary.path.with_file_name("etcdutl"));
+    let output = etcdutl
+        .args(line.split_whitespace())
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    etcd.restart();
+}
+
 #[test]
 fn a_standby_never_joins_the_two_histories_of_a_restored_etcd() {
     requires!(Etcd37);
@@ -154,17 +169,7 @@ fn a_standby_never_joins_the_two_histories_of_a_restored_etcd() {
         let copied = old.state();
         // So the command never sees the source behind the standby.
         run.signal(Signal::STOP);
-        source.kill();
-        source.wipe();
-        let flags = format!("snapshot restore file {bump} {}", member_flags(&source.config));
-        let mut etcdutl = Command::new(source.config.binary.path.with_file_name("etcdutl"));
-        let output = etcdutl
-            .args(flags.split_whitespace())
-            .current_dir(dir.path())
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        source.restart();
+        restore_etcd(&dir, &mut source, bump);
         (0..3).for_each(|_| _ = old.put("later", "1", 0));
         run.signal(Signal::CONT);
         for printed in [run.ends(false), fails(&dir, &line)] {
