@@ -8,9 +8,9 @@ pub enum Error {
     /// Only a new base can continue the stream.
     #[error("the source has compacted revisions that were not copied yet, or is too far ahead")]
     Gap,
-    #[error("the source: {}", .0.message())]
+    #[error("the source: {}{}", .0.message(), source_advice(.0))]
     Source(Status),
-    #[error("the destination: {}{}", .0.message(), advice(.0))]
+    #[error("the destination: {}{}", .0.message(), destination_advice(.0))]
     Destination(Status),
     /// With the evidence.
     #[error(
@@ -53,7 +53,15 @@ impl Error {
     }
 }
 
-fn advice(status: &Status) -> &'static str {
+fn source_advice(status: &Status) -> &'static str {
+    if status.is(ApiError::UserEmpty) {
+        ". It requires a login, so run this command again with the password of one of its root users"
+    } else {
+        ""
+    }
+}
+
+fn destination_advice(status: &Status) -> &'static str {
     if status.is(ApiError::NoSpace) {
         ". Raise its --quota-backend-bytes or its memory limit, disarm its alarms, and run this command again"
     } else if is_denied(status) {

@@ -178,6 +178,25 @@ fn a_standby_and_other_clients_log_in_again_after_a_restore_of_etcd() {
 }
 
 #[test]
+fn a_standby_asks_for_a_login_once_its_source_requires_one() {
+    requires!(Etcd37);
+    for binary in [Binary::oracle(), binary()] {
+        let dir = TestDir::new();
+        let source = Node::start(config(&dir, binary).flag("--bcrypt-cost=4"));
+        let standby = start(&dir);
+        let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
+        let mut run = Tool::spawn(dir.path(), &line);
+        run.wait_for("following");
+        as_root(&dir, &source, &ENABLE_AUTH);
+        assert_has(&run.ends(false), &["It requires a login"]);
+
+        Tool::spawn(dir.path(), &format!("{line} --from-user=root:pw")).wait_for("following");
+        let anonymous = Db::of(&standby).try_send(RangeRequest::single("k"));
+        assert!(anonymous.unwrap_err().is(Error::UserEmpty));
+    }
+}
+
+#[test]
 fn an_import_without_the_users_needs_a_new_cluster_with_logins() {
     requires!(Etcd34);
     let dir = TestDir::new();
