@@ -11,9 +11,9 @@ use quorate_kit::raw::{Raw, Windows, frame};
 use quorate_kit::rpc::{Bidi, Rpc};
 use quorate_kit::{Cluster, Load, requires};
 use quorate_types::proto::quorate::peer::{
-    Append, Entry, Forward, Hello, InSync, LogId, Ping, ReadIndex, Request, Response, SnapshotHead, SnapshotPart,
-    SnapshotResponse, Transfer, Vote, VoteRequest, refused::Reason, request::Body, response, snapshot_part,
-    snapshot_response,
+    Append, Entry, Forward, Hello, InSync, LogId, MemberState, NewestBatch, Ping, ReadIndex, Request, Response,
+    SnapshotHead, SnapshotPart, SnapshotResponse, Transfer, Vote, VoteRequest, refused::Reason, request::Body,
+    response, snapshot_part, snapshot_response,
 };
 
 use super::{assert_quiet, of};
@@ -40,10 +40,14 @@ struct Forger {
 
 impl Forger {
     async fn connect(peers: &Rpc, hello: &Hello) -> Result<Self, response::Body> {
+        Self::connect_with(peers, hello, None).await
+    }
+
+    async fn connect_with(peers: &Rpc, hello: &Hello, state: Option<MemberState>) -> Result<Self, response::Body> {
         let first = Request {
             number: 1,
             body: Some(Body::Hello(*hello)),
-            state: None,
+            state: state.map(Into::into),
         };
         let link = peers.bidi_bytes(LINK, checked(&first)).await.unwrap();
         let mut liar = Self { link, number: 1 };
@@ -163,6 +167,38 @@ fn a_peer_that_lies_is_refused_and_nothing_is_lost() {
     for member in 0..3 {
         assert_quiet(&cluster[member]);
     }
+}
+
+/// A member that catches up dials the peer URL of a removed member, and reaches its successor there.
+#[test]
+fn a_hello_for_another_member_is_no_evidence_of_a_rollback() {
+    let _permit = concurrency::shared();
+    let mut cluster = of(3).start();
+    let incarnation = incarnation(&cluster, 0);
+    let lie = lie(&mut cluster, 0, 1);
+    cluster[0].kill();
+    let of_receiver = Some(NewestBatch {
+        boot: u64::MAX,
+        ..Default::default()
+    });
+    wait_for(async move {
+        for (to, reason) in [(lie.hello.to, Reason::Diverged), (7, Reason::WrongMember)] {
+            let hello = Hello {
+                to,
+                incarnation,
+                boot: u64::MAX,
+                ..lie.hello
+            };
+            let state = MemberState {
+                of_receiver,
+                ..Default::default()
+            };
+            match Forger::connect_with(&lie.peers, &hello, Some(state)).await.err() {
+                Some(response::Body::Refused(refused)) => assert_eq!(refused.reason(), reason, "{}", refused.text),
+                other => panic!("{other:?}"),
+            }
+        }
+    });
 }
 
 /// Sends hellos with a wrong incarnation, protocol, cluster or member. Each is refused with its reason.

@@ -82,9 +82,10 @@ impl Handshake {
     ) -> Result<Response, Refused> {
         if let Err(refused) = service.admit(hello) {
             // Another lineage is the better reason, because the members table says nothing about its members.
-            let is_stranger = matches!(refused.reason(), Reason::OtherProtocol | Reason::OtherCluster);
-            if !is_stranger {
-                self.check(hello.from, state)?;
+            match refused.reason() {
+                Reason::OtherProtocol | Reason::OtherCluster => {}
+                Reason::WrongMember => self.check(hello.from, state.map(without_receiver).as_ref())?,
+                _ => self.check(hello.from, state)?,
             }
             return Err(refused);
         }
@@ -151,5 +152,15 @@ impl Handshake {
             return Err(refusal(Reason::OtherIncarnation, text));
         }
         Ok(())
+    }
+}
+
+/// Drops what a state says about the member that it was meant for. A member that catches up still dials removed members,
+/// and their successors often have the same peer URLs.
+fn without_receiver(state: &MemberState) -> MemberState {
+    MemberState {
+        witnessed: None,
+        of_receiver: None,
+        ..state.clone()
     }
 }
