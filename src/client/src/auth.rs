@@ -2,17 +2,16 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
+use parking_lot::Mutex;
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::AuthenticateRequest;
-use tokio::sync::Mutex;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use crate::client::unary;
-use crate::pool::Pool;
+use crate::client::{Leader, require_leader, unary};
+use crate::pool::{ConnectionId, PooledChannel};
 use crate::status::StatusExt;
 
 /// The metadata key in which etcd's servers look for the token.
@@ -52,34 +51,66 @@ pub type Token = MetadataValue<Ascii>;
 #[error("the token has characters that HTTP does not allow")]
 pub struct InvalidToken;
 
-/// The token in use.
-#[derive(Debug)]
-enum TokenState {
-    /// The next request must fetch one.
+/// The tokens in use.
+#[derive(Debug, Default)]
+struct Tokens {
+    shared: SharedToken,
+    /// etcd's simple tokens, each with the connection that has issued it. Such a token names the log index of its login,
+    /// and a member holds a request until it has applied that index. A restore starts the log again, so a member behind
+    /// another connection might neither respond nor refuse the token.
+    of_connections: Vec<(ConnectionId, Token)>,
+}
+
+/// The token for all connections.
+#[derive(Debug, Default)]
+enum SharedToken {
+    #[default]
     Missing,
     /// `None` if the server has authentication switched off.
     Present(Option<Token>),
-    /// A simple token of etcd. It names the log index of its login, and etcd holds a request until it has applied that
-    /// index. A restore starts the log again, so etcd would neither respond nor refuse the token. The client therefore
-    /// uses it only while a connection from before the login is open.
-    Indexed { token: Token, requested_at: Instant },
 }
 
-impl TokenState {
-    fn after_login(token: Option<Token>, requested_at: Instant) -> Self {
+impl Tokens {
+    /// `None`: the caller must log in.
+    fn get(&self, connection: ConnectionId) -> Option<Option<Token>> {
+        if let SharedToken::Present(token) = &self.shared {
+            return Some(token.clone());
+        }
+        let (_, token) = self.of_connections.iter().find(|(issuer, _)| *issuer == connection)?;
+        Some(Some(token.clone()))
+    }
+
+    fn insert(&mut self, connection: ConnectionId, token: Option<Token>) {
         match token {
-            Some(token) if names_log_index(&token) => Self::Indexed { token, requested_at },
-            token => Self::Present(token),
+            Some(token) if names_log_index(&token) => {
+                self.of_connections
+                    .retain(|(issuer, _)| issuer.endpoint != connection.endpoint);
+                self.of_connections.push((connection, token));
+            }
+            token => self.shared = SharedToken::Present(token),
         }
     }
 
-    fn holds(&self, given: &Option<Token>) -> bool {
-        match self {
-            Self::Missing => false,
-            Self::Present(token) => token == given,
-            Self::Indexed { token, .. } => Some(token) == given.as_ref(),
+    /// Keeps a newer token, which another request may have got already.
+    fn remove(&mut self, refused: &Option<Token>) {
+        if matches!(&self.shared, SharedToken::Present(token) if token == refused) {
+            self.shared = SharedToken::Missing;
+        }
+        // The others have probably expired too, and a request would use up its renewals on them.
+        if self
+            .of_connections
+            .iter()
+            .any(|(_, token)| Some(token) == refused.as_ref())
+        {
+            self.of_connections.clear();
         }
     }
+}
+
+/// Whether the token is `PREFIX.INDEX`. Quorate's tokens and JSON Web Tokens have more parts.
+fn names_log_index(token: &Token) -> bool {
+    let parts = token.to_str().ok().and_then(|text| text.split_once('.'));
+    parts.is_some_and(|(_, index)| index.parse::<u64>().is_ok())
 }
 
 #[derive(Debug)]
@@ -88,92 +119,92 @@ pub struct Authenticator {
     fallback: Credentials,
     /// The fallback has worked last. Members throttle a client that keeps sending a wrong password.
     prefers_fallback: AtomicBool,
-    /// Held while a request fetches a token, so that the others wait for it instead of fetching their own.
-    state: Mutex<TokenState>,
+    tokens: Mutex<Tokens>,
 }
 
 impl Authenticator {
     pub fn new(credentials: Credentials, fallback: Credentials) -> Result<Self, InvalidToken> {
-        let state = match &credentials {
-            Credentials::None => TokenState::Present(None),
-            Credentials::Password { .. } => TokenState::Missing,
-            Credentials::Token(token) => TokenState::Present(Some(parse_token(token)?)),
+        let shared = match &credentials {
+            Credentials::None => SharedToken::Present(None),
+            Credentials::Password { .. } => SharedToken::Missing,
+            Credentials::Token(token) => SharedToken::Present(Some(parse_token(token)?)),
+        };
+        let tokens = Tokens {
+            shared,
+            ..Tokens::default()
         };
         Ok(Self {
             credentials,
             fallback,
             prefers_fallback: AtomicBool::new(false),
-            state: Mutex::new(state),
+            tokens: Mutex::new(tokens),
         })
     }
 
     /// The credentials in the order in which a login tries them.
     pub fn in_order(&self) -> [&Credentials; 2] {
-        if self.prefers_fallback.load(Ordering::Relaxed) {
+        self.ordered(self.prefers_fallback.load(Ordering::Relaxed))
+    }
+
+    fn ordered(&self, prefers_fallback: bool) -> [&Credentials; 2] {
+        if prefers_fallback {
             [&self.fallback, &self.credentials]
         } else {
             [&self.credentials, &self.fallback]
         }
     }
 
-    /// The token to send. Requests one over `channel`, which is of `pool`, if necessary.
-    pub async fn token(&self, pool: &Pool, channel: &Channel) -> Result<Option<Token>, Status> {
-        let mut state = self.state.lock().await;
-        match &*state {
-            TokenState::Present(token) => return Ok(token.clone()),
-            TokenState::Indexed { token, requested_at } if pool.is_connected_since(*requested_at) => {
-                return Ok(Some(token.clone()));
-            }
-            TokenState::Indexed { .. } | TokenState::Missing => {}
+    /// The token to send on this connection. Requests one there if necessary.
+    pub async fn token(&self, pooled: &PooledChannel, leader: Leader) -> Result<Option<Token>, Status> {
+        if let Some(token) = self.tokens.lock().get(pooled.id) {
+            return Ok(token);
         }
-        let requested_at = Instant::now();
-        let [first, second] = self.in_order();
-        let token = match log_in(first, channel).await {
+        let _login = pooled.login.lock().await;
+        if let Some(token) = self.tokens.lock().get(pooled.id) {
+            return Ok(token);
+        }
+        let prefers_fallback = self.prefers_fallback.load(Ordering::Relaxed);
+        let [first, second] = self.ordered(prefers_fallback);
+        let token = match log_in(first, &pooled.channel, leader).await {
             Err(status) if status.is(Error::AuthFailed) && second.has_password() => {
-                let token = log_in(second, channel).await?;
-                self.prefers_fallback.fetch_not(Ordering::Relaxed);
+                let token = log_in(second, &pooled.channel, leader).await?;
+                self.prefers_fallback.store(!prefers_fallback, Ordering::Relaxed);
                 token
             }
             result => result?,
         };
-        *state = TokenState::after_login(token.clone(), requested_at);
+        self.tokens.lock().insert(pooled.id, token.clone());
         Ok(token)
     }
 
     /// Called when a server refused `token`. Returns whether the client can get another one.
-    pub async fn renew(&self, token: &Option<Token>) -> bool {
+    pub fn renew(&self, token: &Option<Token>) -> bool {
         let has_password = self.credentials.has_password();
-        let mut state = self.state.lock().await;
-        // Another request may have got a new token already.
-        if has_password && state.holds(token) {
-            *state = TokenState::Missing;
+        if has_password {
+            self.tokens.lock().remove(token);
         }
         has_password
     }
 }
 
-async fn log_in(credentials: &Credentials, channel: &Channel) -> Result<Option<Token>, Status> {
+async fn log_in(credentials: &Credentials, channel: &Channel, leader: Leader) -> Result<Option<Token>, Status> {
     let Credentials::Password { user, password } = credentials else {
         return Ok(None);
     };
-    let request = AuthenticateRequest {
+    let mut request = Request::new(AuthenticateRequest {
         name: user.clone(),
         password: password.clone(),
-    };
-    match unary(channel.clone(), Request::new(request)).await {
+    });
+    if leader == Leader::Required {
+        require_leader(&mut request);
+    }
+    match unary(channel.clone(), request).await {
         Ok(response) => parse_token(&response.token)
             .map(Some)
             .map_err(|error| Status::internal(error.to_string())),
         Err(status) if status.is(Error::AuthNotEnabled) => Ok(None),
         Err(status) => Err(status),
     }
-}
-
-/// Whether the token is `PREFIX.INDEX`. Quorate's tokens and JSON Web Tokens have more parts. They outlive a restart, so
-/// a reconnection costs no login, which would need a quorum.
-fn names_log_index(token: &Token) -> bool {
-    let parts = token.to_str().ok().and_then(|text| text.split_once('.'));
-    parts.is_some_and(|(_, index)| index.parse::<u64>().is_ok())
 }
 
 fn parse_token(token: &str) -> Result<Token, InvalidToken> {

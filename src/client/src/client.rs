@@ -106,6 +106,13 @@ pub(crate) struct Duplex<Q, A> {
     pub token: Option<Token>,
 }
 
+/// Whether a member that has no leader should refuse a request, instead of holding it until a timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leader {
+    Required,
+    Optional,
+}
+
 /// The reason why a stream ended.
 #[derive(Debug)]
 pub(crate) struct StreamError {
@@ -229,7 +236,7 @@ impl Client {
         let attempts = AtomicUsize::new(0);
         let send_once = |channel, token: &Option<Token>| {
             let mut request = with_token(token, request.clone());
-            if self.shared.pool.len() > 1 && attempts.fetch_add(1, Ordering::Relaxed) < ATTEMPTS_REQUIRING_LEADER {
+            if self.leader_after(attempts.fetch_add(1, Ordering::Relaxed)) == Leader::Required {
                 require_leader(&mut request);
             }
             unary(channel, request)
@@ -246,6 +253,14 @@ impl Client {
         opened.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
+    fn leader_after(&self, attempts: usize) -> Leader {
+        if self.shared.pool.len() > 1 && attempts < ATTEMPTS_REQUIRING_LEADER {
+            Leader::Required
+        } else {
+            Leader::Optional
+        }
+    }
+
     /// `idempotent`: a second execution of the request does no harm.
     async fn with_retries<A, F>(
         &self,
@@ -260,7 +275,7 @@ impl Client {
         let mut attempt = 1;
         loop {
             let pooled = pool.next(self.connect_timeout).await?;
-            let token = auth.token(pool, &pooled.channel).await;
+            let token = auth.token(&pooled, self.leader_after(attempt - 1)).await;
             let response = match &token {
                 Ok(token) => send_once(pooled.channel.clone(), token).await,
                 Err(status) => Err(status.clone()),
@@ -284,11 +299,11 @@ impl Client {
                 }
                 FailureKind::TokenRefused => {
                     renewals += 1;
-                    renewals <= TOKEN_RENEWALS_MAX && auth.renew(&token.unwrap_or_default()).await
+                    renewals <= TOKEN_RENEWALS_MAX && auth.renew(&token.unwrap_or_default())
                 }
                 FailureKind::PermissionsChanged => {
                     renewals += 1;
-                    auth.renew(&token.unwrap_or_default()).await;
+                    auth.renew(&token.unwrap_or_default());
                     renewals <= TOKEN_RENEWALS_MAX
                 }
                 FailureKind::Learner => pool.len() > 1,
@@ -319,11 +334,11 @@ impl Client {
         let Shared { pool, auth } = &*self.shared;
         let pooled = match pool.next(self.connect_timeout).await {
             Ok(pooled) => pooled,
-            Err(status) => return Err(self.classify_stream_error(status, &None).await),
+            Err(status) => return Err(self.classify_stream_error(status, &None)),
         };
-        let token = match auth.token(pool, &pooled.channel).await {
+        let token = match auth.token(&pooled, Leader::Required).await {
             Ok(token) => token,
-            Err(status) => return Err(self.classify_stream_error(status, &None).await),
+            Err(status) => return Err(self.classify_stream_error(status, &None)),
         };
         let opened = tokio::time::timeout(self.request_timeout, duplex(&pooled, token.clone(), path, first)).await;
         match opened {
@@ -335,7 +350,7 @@ impl Client {
                 ) {
                     pool.evict(&pooled);
                 }
-                Err(self.classify_stream_error(status, &token).await)
+                Err(self.classify_stream_error(status, &token))
             }
             // Another member may respond.
             Err(_) => Err(StreamError {
@@ -346,12 +361,12 @@ impl Client {
     }
 
     /// Classifies the error with which a stream ended. Renews a refused token.
-    pub(crate) async fn classify_stream_error(&self, status: Status, token: &Option<Token>) -> StreamError {
+    pub(crate) fn classify_stream_error(&self, status: Status, token: &Option<Token>) -> StreamError {
         let resumable = match FailureKind::of(&status) {
             FailureKind::NotSent | FailureKind::NotProcessed | FailureKind::Unavailable => true,
-            FailureKind::TokenRefused => self.shared.auth.renew(token).await,
+            FailureKind::TokenRefused => self.shared.auth.renew(token),
             FailureKind::PermissionsChanged => {
-                self.shared.auth.renew(token).await;
+                self.shared.auth.renew(token);
                 true
             }
             FailureKind::Learner => self.shared.pool.len() > 1,
@@ -402,7 +417,7 @@ where
 }
 
 /// A member that has no leader then refuses the request, or ends its stream, so that the client can go to another one.
-fn require_leader<T>(request: &mut Request<T>) {
+pub(crate) fn require_leader<T>(request: &mut Request<T>) {
     let yes = MetadataValue::from_static("true");
     request.metadata_mut().insert("hasleader", yes);
 }

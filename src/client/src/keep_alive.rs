@@ -65,7 +65,7 @@ impl Client {
                 match timeout(FIRST_RESPONSE_TIMEOUT, stream.responses.message()).await {
                     Ok(Ok(Some(response))) => responses.push(response),
                     Ok(Ok(None)) | Err(_) => return Err(no_response().status),
-                    Ok(Err(status)) => return Err(self.classify_stream_error(status, &stream.token).await.status),
+                    Ok(Err(status)) => return Err(self.classify_stream_error(status, &stream.token).status),
                 }
             }
             Ok(responses)
@@ -124,7 +124,7 @@ impl Renewal {
             let response = match timeout_at(self.response_deadline(sent_at), stream.responses.message()).await {
                 Ok(Ok(Some(response))) => response,
                 Ok(Ok(None)) | Err(_) => return no_response(),
-                Ok(Err(status)) => return self.client.classify_stream_error(status, &stream.token).await,
+                Ok(Err(status)) => return self.client.classify_stream_error(status, &stream.token),
             };
             let Some(ttl) = u64::try_from(response.ttl).ok().filter(|ttl| *ttl > 0) else {
                 return StreamError {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorate_runtime::tls::ClientTls;
 use quorate_types::{Backoff, Url};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -33,12 +33,21 @@ enum Link {
     Down(String),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConnectionId {
+    /// The endpoint's index.
+    pub endpoint: usize,
+    /// Which of the endpoint's connections this is.
+    number: u64,
+}
+
 /// An open connection.
 #[derive(Clone, Debug)]
 pub struct PooledChannel {
     pub channel: Channel,
-    /// The endpoint's index, and which of its connections this is.
-    id: (usize, u64),
+    pub id: ConnectionId,
+    /// Held while a request logs in here, so that the others wait for its token instead of fetching their own.
+    pub login: Arc<Mutex<()>>,
     opened_at: Instant,
 }
 
@@ -86,12 +95,6 @@ impl Pool {
         self.opened.load(Ordering::Relaxed)
     }
 
-    /// Whether some connection has stayed open since `moment`.
-    pub fn is_connected_since(&self, moment: Instant) -> bool {
-        let is_older = |link: &Link| matches!(link, Link::Open(pooled) if pooled.opened_at <= moment);
-        self.links.borrow().iter().any(is_older)
-    }
-
     /// The next open connection. If there is none, waits for one as long as `connect_timeout`, and then says why each
     /// endpoint can't be reached.
     pub async fn next(&self, connect_timeout: Duration) -> Result<PooledChannel, Status> {
@@ -113,7 +116,7 @@ impl Pool {
     /// Takes a connection out of use. Its task may not have noticed yet that it has ended.
     pub fn evict(&self, pooled: &PooledChannel) {
         self.links.send_if_modified(|links| {
-            let link = &mut links[pooled.id.0];
+            let link = &mut links[pooled.id.endpoint];
             let is_current = matches!(link, Link::Open(now) if now.id == pooled.id);
             if is_current {
                 *link = Link::Dialling;
@@ -168,11 +171,15 @@ async fn maintain_connection(at: usize, target: Target, links: Links, opened: Ar
         let began = Instant::now();
         match tokio::time::timeout(DIAL_TIMEOUT, connection::open(&target)).await {
             Ok(Ok((channel, closed))) => {
-                let id = (at, number);
+                let id = ConnectionId { endpoint: at, number };
                 // Before a request can use the connection.
                 opened.fetch_add(1, Ordering::Relaxed);
-                let opened_at = Instant::now();
-                set(Link::Open(PooledChannel { channel, id, opened_at }));
+                set(Link::Open(PooledChannel {
+                    channel,
+                    id,
+                    login: Arc::default(),
+                    opened_at: Instant::now(),
+                }));
                 // A connection that was taken out of use may stay open, for example under a watch.
                 let mut links = links.subscribe();
                 let is_lost = |links: &Vec<Link>| !matches!(&links[at], Link::Open(pooled) if pooled.id == id);

@@ -97,7 +97,7 @@ impl Watch {
                 Err(status) => {
                     let token = stream.token.clone();
                     self.stream = None;
-                    let StreamError { status, resumable } = self.client.classify_stream_error(status, &token).await;
+                    let StreamError { status, resumable } = self.client.classify_stream_error(status, &token);
                     if !resumable {
                         return self.end(status);
                     }
@@ -139,10 +139,10 @@ impl Watch {
                     resumable: true,
                 });
             }
-            Err(status) => return Err(self.client.classify_stream_error(status, &stream.token).await),
+            Err(status) => return Err(self.client.classify_stream_error(status, &stream.token)),
         };
         if first.canceled {
-            return Err(self.client.classify_stream_error(reason(&first), &stream.token).await);
+            return Err(self.client.classify_stream_error(reason(&first), &stream.token));
         }
         if self.request.start_revision == 0 {
             // The watch begins after this revision, also if it is created again before the first event.

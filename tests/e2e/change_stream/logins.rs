@@ -1,6 +1,9 @@
 //! An import copies users and roles, and neither opens the data nor locks its operator out.
 
-use quorate_client::StatusExt;
+use std::time::Duration;
+
+use quorate_client::{Client, Config, Credentials, StatusExt};
+use quorate_kit::background::wait_for;
 use quorate_kit::{Binary, Cluster, Node, requires, wait};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::*;
@@ -175,6 +178,84 @@ fn a_standby_and_other_clients_log_in_again_after_a_restore_of_etcd() {
     assert_has(&run.ends(false), &["the source has another history"]);
     assert_eq!(Db::login(&standby, "root", "pw").revision(), lost);
     assert_eq!(reader.revision(), saved);
+}
+
+fn etcd_with_logins(dir: &TestDir) -> Node {
+    let etcd = Node::start(config(dir, Binary::oracle()).flag("--bcrypt-cost=4"));
+    as_root(dir, &etcd, &ENABLE_AUTH);
+    etcd
+}
+
+/// A client that is connected to all these members, and has not logged in yet.
+fn root_client(members: &[&Node]) -> Client {
+    let connections = members.len() as u64;
+    let config = Config {
+        credentials: Credentials::Password {
+            user: "root".to_owned(),
+            password: "pw".to_owned(),
+        },
+        // Shorter than the time for which etcd holds a login without a leader.
+        request_timeout: Duration::from_secs(5),
+        ..Config::new(members.iter().map(|member| url(member)))
+    };
+    let client = wait_for(async { Client::new(config).unwrap() });
+    wait::until("all connections", TIMEOUT, || {
+        (client.connections_opened() == connections).then_some(())
+    });
+    client
+}
+
+/// Reads often enough to use each connection.
+fn assert_reads(client: &Client) {
+    let client = client.clone();
+    wait_for(async move {
+        for _ in 0..10 {
+            client.send(RangeRequest::single("k")).await.unwrap();
+        }
+    });
+}
+
+/// While etcd is restored host by host, a client reaches members of both clusters.
+#[test]
+fn a_token_of_etcd_does_not_go_to_a_restored_member() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let old = etcd_with_logins(&dir);
+    let writer = Db::login(&old, "root", "pw");
+    (0..100).for_each(|_| _ = writer.put("k", "1", 0));
+    as_root(&dir, &old, &["snapshot save file"]);
+    let mut restored = Node::start(config(&dir, Binary::oracle()));
+    restore_etcd(&dir, &mut restored, "");
+    assert_reads(&root_client(&[&old, &restored]));
+}
+
+#[test]
+fn a_login_passes_over_a_member_of_etcd_without_a_leader() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let healthy = etcd_with_logins(&dir);
+    let mut pair = Cluster::of(&Binary::oracle()).members(2).start();
+    pair[1].kill();
+    wait::until("the member to lose its leader", TIMEOUT, || {
+        pair.status(0).filter(|status| status.leader == 0)
+    });
+    assert_reads(&root_client(&[&pair[0], &healthy]));
+}
+
+#[test]
+fn one_login_recovers_from_the_refused_tokens_of_five_connections() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let etcd = etcd_with_logins(&dir);
+    let client = root_client(&[&etcd; 5]);
+    assert_reads(&client);
+    // This revokes all tokens of the user.
+    Db::login(&etcd, "root", "pw").send(AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: "pw".to_owned(),
+        ..Default::default()
+    });
+    assert_reads(&client);
 }
 
 #[test]
