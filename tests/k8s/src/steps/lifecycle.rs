@@ -66,7 +66,7 @@ pub fn reinstall(settings: &Settings) -> String {
 }
 
 pub fn upgrade(settings: &Settings) -> String {
-    upgrade_with(settings, "upgrade", "RollingUpdate").1
+    upgrade_with(settings, "upgrade", "RollingUpdate")
 }
 
 pub fn connections(settings: &Settings) -> String {
@@ -97,13 +97,10 @@ pub fn connections(settings: &Settings) -> String {
 }
 
 pub fn ordered(settings: &Settings) -> String {
-    let (leader_changes, measured) = upgrade_with(settings, "ordered", "OnDelete");
-    assert!(leader_changes <= 1, "{measured}");
-    measured
+    upgrade_with(settings, "ordered", "OnDelete")
 }
 
-/// Also returns how often the leader has changed.
-fn upgrade_with(settings: &Settings, namespace: &str, strategy: &str) -> (u64, String) {
+fn upgrade_with(settings: &Settings, namespace: &str, strategy: &str) -> String {
     let value = format!("updateStrategy={strategy}");
     let release = Release::install(settings, namespace, &[&value]);
     release.wait_members(3, TIMEOUT);
@@ -136,5 +133,7 @@ fn upgrade_with(settings: &Settings, namespace: &str, strategy: &str) -> (u64, S
         time.as_secs_f32(),
         finish(load)
     );
-    (changes, measured)
+    // While the release exists, because a failure then prints the members' logs.
+    assert!(strategy == "RollingUpdate" || changes <= 1, "{measured}");
+    measured
 }
