@@ -228,8 +228,12 @@ pub fn reject(world: &World, member: u64, far: &[u64], both: bool, rejects: bool
 }
 
 pub fn set_disk_speed(world: &World, member: u64, disk_speed: DiskSpeed) {
+    change_disk_speed(world, member, |current| *current = disk_speed);
+}
+
+pub fn change_disk_speed(world: &World, member: u64, change: impl FnOnce(&mut DiskSpeed)) {
     if let Some(machine) = world.machines.lock().get(&member) {
-        machine.disk_speed.send_replace(disk_speed);
+        machine.disk_speed.send_modify(change);
     }
 }
 

@@ -2,9 +2,9 @@
 //! succeed within five election timeouts.
 
 use crate::clients::CallResult;
-use crate::faults::set_disk_speed;
+use crate::faults::{change_disk_speed, set_disk_speed};
 use crate::leader_transfer::{calm, led_by_first};
-use crate::machine::{Crash, DiskSpeed, ELECTION, FAST_DISK, HANGING_DISK};
+use crate::machine::{Crash, DiskSpeed, ELECTION, FAST_DISK};
 use crate::needed_snapshot::short_log;
 use crate::net::{Channel, LANES};
 use crate::plan::Plan;
@@ -43,17 +43,10 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Adds the fault to the earlier ones, because [`check_progress`] takes all of them to last.
     pub fn inject(self, world: &World) {
         world.env.trace.note(format_args!("lasting fault: {self:?}"));
         let net = &world.env.net;
-        let hanging_apply = DiskSpeed {
-            apply_hangs: true,
-            ..FAST_DISK
-        };
-        let slow_apply = DiskSpeed {
-            apply_ms: 100,
-            ..FAST_DISK
-        };
         match self {
             Self::Cut(one, other) => {
                 net.cut(one, other, true);
@@ -62,9 +55,12 @@ impl Fault {
             Self::OneWay(from, to) => net.cut(from, to, true),
             Self::Rejected(from, to) => net.reject(from, to, true),
             Self::Down(member) => world.crash(member, Crash::Power),
-            Self::DiskHangs(member) => set_disk_speed(world, member, HANGING_DISK),
-            Self::ApplyHangs(member) => set_disk_speed(world, member, hanging_apply),
-            Self::SlowApply(member) => set_disk_speed(world, member, slow_apply),
+            Self::DiskHangs(member) => change_disk_speed(world, member, |disk| {
+                disk.log_hangs = true;
+                disk.store_hangs = true;
+            }),
+            Self::ApplyHangs(member) => change_disk_speed(world, member, |disk| disk.apply_hangs = true),
+            Self::SlowApply(member) => change_disk_speed(world, member, |disk| disk.apply_ms = 100),
         }
     }
 
@@ -204,6 +200,15 @@ fn the_log_of_a_follower_whose_store_hangs_counts_for_the_quorum() {
 fn a_leader_whose_store_hangs_hands_over_and_counts_for_the_quorum() {
     let faults = [Fault::ApplyHangs(1), Fault::Down(3)];
     assert_eq!(served_during(0, 3, &faults), Ok([2].into()));
+}
+
+/// With a working disk, member 1 would keep leading through the log of member 3.
+#[test]
+fn a_hanging_disk_lasts_through_a_later_fault_of_the_same_member() {
+    for later in [Fault::SlowApply(1), Fault::ApplyHangs(1)] {
+        let faults = [Fault::Cut(1, 2), Fault::DiskHangs(1), Fault::ApplyHangs(3), later];
+        assert_eq!(served_during(0, 3, &faults), Ok([2].into()));
+    }
 }
 
 #[test]
