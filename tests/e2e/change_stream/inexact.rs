@@ -9,9 +9,11 @@ use quorate_kit::{Binary, Node, requires, wait};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{LeaseRevokeRequest, LeaseTimeToLiveRequest};
+use rustix::process::Signal;
 
 use super::history::{Db, delete, put, txn};
 use super::proxy::Proxy;
+use super::standby::restore_etcd;
 use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
 use crate::support::TestDir;
 
@@ -160,4 +162,39 @@ fn keys_get_their_leases_before_the_fence_and_late_changes_behind_it() {
     );
     let granted = |id| new.send(LeaseTimeToLiveRequest { id, keys: false }).granted_ttl;
     assert_eq!([lasting, revoked, locking].map(granted), [600, 0, 60]);
+}
+
+#[test]
+fn a_restore_of_the_source_fails_the_cutover_and_a_new_run_copies_the_restored_keys() {
+    requires!(Etcd37);
+    for (signal, message) in [(Signal::TERM, "differ between the clusters"), (Signal::QUIT, "aborted")] {
+        let dir = TestDir::new();
+        // With etcdutl's default token, the restored cluster has the same id.
+        let mut source = Node::start(config(&dir, Binary::oracle()).flag("--initial-cluster-token=etcd-cluster"));
+        let destination = start(&dir);
+        let old = Db::of(&source);
+        let new = Db::of(&destination);
+        old.put("/app/changed", "before", 0);
+        ok(&dir, &format!("snapshot save file --endpoints={}", url(&source)));
+        old.put("/app/changed", "undone", 0);
+        old.put("/app/created", "undone", 0);
+        let line = format!(
+            "import --from={} --endpoints={} --prefix=/app/ --stop-writes",
+            url(&source),
+            url(&destination)
+        );
+        let mut import = Tool::spawn(dir.path(), &format!("{line} --follow"));
+        import.wait_for("following");
+        // So the command never sees the source behind the copy.
+        import.signal(Signal::STOP);
+        restore_etcd(&dir, &mut source, "");
+        (0..3).for_each(|_| _ = old.put("/app/later", "1", 0));
+        import.signal(Signal::CONT);
+        import.signal(signal);
+        assert_has(&import.ends(false), &[message]);
+
+        ok(&dir, &line);
+        let rows = |db: &Db| Vec::from_iter(db.keys(0).into_iter().map(|kv| (kv.key, kv.value)));
+        assert_eq!(rows(&new), rows(&old));
+    }
 }
