@@ -112,8 +112,8 @@ pub async fn run(world: &Arc<World>) -> Result<(), String> {
     check_progress(world, &faults).await.map(drop)
 }
 
-/// Injects the faults, and returns the members whose clients are served. They must include a connected majority if there
-/// is one. They need not include all, because the only member that reaches all may be unable to lead.
+/// Injects the faults, and returns the members whose clients are served. They must include a connected majority, with the
+/// exceptions that docs/operate/clustering.md names under "Broken links".
 pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
     let members = world.whole();
     faults.iter().for_each(|fault| fault.inject(world));
@@ -124,11 +124,26 @@ pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTre
         .zip(&waits)
         .filter(|(_, wait)| **wait <= world.env.election * WAIT_ELECTIONS);
     let served: BTreeSet<u64> = in_time.map(|(member, _)| *member).collect();
-    let is_excused = |id: u64| faults.contains(&Fault::ApplyHangs(id)) || faults.contains(&Fault::SlowApply(id));
-    let is_served = |majority: &BTreeSet<u64>| majority.iter().all(|id| served.contains(id) || is_excused(*id));
+    let applies = |id: u64| !faults.contains(&Fault::ApplyHangs(id)) && !faults.contains(&Fault::SlowApply(id));
+    let is_served = |group: &BTreeSet<u64>| group.iter().all(|id| served.contains(id) || !applies(*id));
     let majorities = connected_majorities(members.len() as u64, faults);
     if majorities.is_empty() || majorities.iter().any(is_served) {
         return Ok(served);
+    }
+    // A leader with a quorum hands over only to a neighbour that applies. If no connected majority contains such a
+    // neighbour, the leader stays, and must serve all of them.
+    if let Some(leader) = world.leader().filter(|leader| served.contains(leader)) {
+        let is_linked = |id: &u64| !faults.iter().any(|fault| fault.breaks(&[leader, *id].into()));
+        let successors: BTreeSet<u64> = members
+            .iter()
+            .copied()
+            .filter(is_linked)
+            .filter(|id| applies(*id))
+            .collect();
+        let is_out_of_reach = |majority: &BTreeSet<u64>| majority.is_disjoint(&successors);
+        if served.is_superset(&successors) && majorities.iter().all(is_out_of_reach) {
+            return Ok(served);
+        }
     }
     Err(format!(
         "no connected majority serves during {faults:?}; the clients waited {waits:?}"
@@ -209,6 +224,15 @@ fn a_hanging_disk_lasts_through_a_later_fault_of_the_same_member() {
         let faults = [Fault::Cut(1, 2), Fault::DiskHangs(1), Fault::ApplyHangs(3), later];
         assert_eq!(served_during(0, 3, &faults), Ok([2].into()));
     }
+}
+
+/// Members 2, 4 and 5 reach each other, but the leader reaches only member 2 of them.
+#[test]
+fn a_leader_with_a_quorum_does_not_hand_over_through_a_member_whose_store_hangs() {
+    let mut faults = vec![Fault::Cut(1, 4), Fault::Cut(1, 5), Fault::Cut(2, 3), Fault::Cut(3, 4)];
+    assert!(served_during(0, 5, &faults).unwrap().is_superset(&[2, 4, 5].into()));
+    faults.push(Fault::ApplyHangs(2));
+    assert_eq!(served_during(0, 5, &faults), Ok([1, 3].into()));
 }
 
 #[test]
