@@ -278,6 +278,33 @@ fn a_standby_asks_for_a_login_once_its_source_requires_one() {
 }
 
 #[test]
+fn a_standby_with_a_password_logs_in_once_its_source_requires_that() {
+    requires!(Etcd37);
+    for binary in [Binary::oracle(), binary()] {
+        let dir = TestDir::new();
+        let source = Node::start(config(&dir, binary).flag("--bcrypt-cost=4"));
+        let standby = start(&dir);
+        let line = format!(
+            "standby run --from={} --from-user=root:pw --endpoints={}",
+            url(&source),
+            url(&standby)
+        );
+        let mut run = Tool::spawn(dir.path(), &line);
+        run.wait_for("following");
+        as_root(&dir, &source, &ENABLE_AUTH);
+        wait::until("the standby to require a login", TIMEOUT, || {
+            let anonymous = Db::of(&standby).try_send(RangeRequest::single("k"));
+            anonymous.err().filter(|status| status.is(Error::UserEmpty))
+        });
+        let written = Db::login(&source, "root", "pw").put("k", "1", 0);
+        let reader = Db::login(&standby, "root", "pw");
+        wait::until("the write to arrive", TIMEOUT, || {
+            (reader.revision() == written).then_some(())
+        });
+    }
+}
+
+#[test]
 fn an_import_without_the_users_needs_a_new_cluster_with_logins() {
     requires!(Etcd34);
     let dir = TestDir::new();

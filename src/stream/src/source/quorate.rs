@@ -3,7 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use quorate_client::Status;
+use quorate_client::{Status, StatusExt};
+use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::{Changes, FollowRequest};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -43,7 +44,13 @@ pub async fn read(
     loop {
         let response = timeout(SILENCE_TIMEOUT, responses.message()).await;
         let response = response.map_err(|_| unavailable("the member has stopped sending changes"))?;
-        let response = response.map_err(Error::of_source)?;
+        let response = match response {
+            // The client logs in when it opens the next stream. That one fails for good if there is no password.
+            Err(status) if status.is(ApiError::UserEmpty) => {
+                return Err(unavailable("the member now requires a login"));
+            }
+            response => response.map_err(Error::of_source)?,
+        };
         let response = response.ok_or_else(|| unavailable("the member has ended the change stream"))?;
         tables::append(&mut changes, response.changes.unwrap_or_default());
         if response.more {
