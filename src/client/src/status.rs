@@ -6,12 +6,17 @@ use std::sync::Arc;
 use quorate_types::Error;
 use tonic::Status;
 
+use crate::retry::FailureKind;
+
 pub trait StatusExt {
     /// Whether the server responded with this error of etcd's API.
     fn is(&self, error: Error) -> bool;
 
     /// Whether the client gave up because it has no connection to any endpoint.
     fn is_unreachable(&self) -> bool;
+
+    /// Whether the request failed because of an outage, of a connection or of the cluster.
+    fn is_outage(&self) -> bool;
 }
 
 impl StatusExt for Status {
@@ -22,6 +27,13 @@ impl StatusExt for Status {
 
     fn is_unreachable(&self) -> bool {
         self.source().is_some_and(|source| source.is::<Unreachable>())
+    }
+
+    fn is_outage(&self) -> bool {
+        matches!(
+            FailureKind::of(self),
+            FailureKind::NotSent | FailureKind::NotProcessed | FailureKind::Unavailable
+        )
     }
 }
 

@@ -305,6 +305,35 @@ fn a_standby_with_a_password_logs_in_once_its_source_requires_that() {
 }
 
 #[test]
+fn a_refused_keepalive_does_not_say_that_its_lease_has_ended() {
+    let dir = TestDir::new();
+    let node = Node::start(config(&dir, binary()).flag("--bcrypt-cost=4"));
+    as_root(&dir, &node, &ENABLE_AUTH);
+    let root = Db::login(&node, "root", "pw");
+    let keep_alive = |id| {
+        root.send(LeaseGrantRequest { ttl: 15, id });
+        let line = format!("--endpoints={} --user=root:pw lease keep-alive {id}", url(&node));
+        let mut tool = Tool::spawn(dir.path(), &line);
+        tool.wait_for("keepalived");
+        tool
+    };
+
+    let revoked = keep_alive(1);
+    root.send(LeaseRevokeRequest { id: 1 });
+    assert_has(&revoked.ends(true), &["expired or revoked"]);
+
+    let refused = keep_alive(2);
+    root.send(AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: "new".to_owned(),
+        ..Default::default()
+    });
+    let printed = refused.ends(false);
+    assert_has(&printed, &["authentication failed"]);
+    assert!(!printed.contains("expired or revoked"), "{printed}");
+}
+
+#[test]
 fn an_import_without_the_users_needs_a_new_cluster_with_logins() {
     requires!(Etcd34);
     let dir = TestDir::new();

@@ -113,14 +113,15 @@ async fn keep_alive(session: Session<'_>, id: i64, once: bool) -> CommandResult 
     while let Some(response) = renewal.next().await {
         match response {
             Ok(response) => session.printer.show(&response, session.out)?,
-            Err(status)
-                if once
-                    || status.is(quorate_types::Error::NotSupportedForLearner)
-                    || is_first && status.is_unreachable() =>
-            {
+            Err(status) => {
+                // The renewal outlasts an outage until the TTL has passed. Any other failure may leave the lease alive.
+                let has_expired = status.is_outage() && !(is_first && status.is_unreachable());
+                let has_ended = has_expired || status.is(quorate_types::Error::LeaseNotFound);
+                if has_ended && !once {
+                    break;
+                }
                 return Err(Failure::new(BAD_CONNECTION, Failure::from(status).text));
             }
-            Err(_) => break,
         }
         is_first = false;
         if once {
