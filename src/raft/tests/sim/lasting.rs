@@ -24,6 +24,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The longest wait of a client that counts as served, in election timeouts.
 const WAIT_ELECTIONS: u32 = 5;
 
+/// What the manual adds to that if a member wins an election although it does not apply, because it must hand over.
+const HANDOVER_ELECTIONS: u32 = 2;
+
 /// How long the faults last. Within this time, a leader without a quorum falls silent and speaks again.
 const LASTING_ELECTIONS: u32 = 10;
 
@@ -116,15 +119,22 @@ pub async fn run(world: &Arc<World>) -> Result<(), String> {
 /// exceptions that docs/operate/clustering.md names under "Broken links".
 pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
     let members = world.whole();
+    let earlier_terms = world.env.leaders.lock().len();
     faults.iter().for_each(|fault| fault.inject(world));
     let period = world.env.election * LASTING_ELECTIONS;
     let waits = join_all(members.iter().map(|member| longest_wait(world, *member, period))).await;
+    let applies = |id: u64| !faults.contains(&Fault::ApplyHangs(id)) && !faults.contains(&Fault::SlowApply(id));
+    let winners: Vec<u64> = world.env.leaders.lock().values().skip(earlier_terms).copied().collect();
+    let allowed_elections = if winners.into_iter().all(applies) {
+        WAIT_ELECTIONS
+    } else {
+        WAIT_ELECTIONS + HANDOVER_ELECTIONS
+    };
     let in_time = members
         .iter()
         .zip(&waits)
-        .filter(|(_, wait)| **wait <= world.env.election * WAIT_ELECTIONS);
+        .filter(|(_, wait)| **wait <= world.env.election * allowed_elections);
     let served: BTreeSet<u64> = in_time.map(|(member, _)| *member).collect();
-    let applies = |id: u64| !faults.contains(&Fault::ApplyHangs(id)) && !faults.contains(&Fault::SlowApply(id));
     let is_served = |group: &BTreeSet<u64>| group.iter().all(|id| served.contains(id) || !applies(*id));
     let majorities = connected_majorities(members.len() as u64, faults);
     if majorities.is_empty() || majorities.iter().any(is_served) {
@@ -224,6 +234,12 @@ fn a_hanging_disk_lasts_through_a_later_fault_of_the_same_member() {
         let faults = [Fault::Cut(1, 2), Fault::DiskHangs(1), Fault::ApplyHangs(3), later];
         assert_eq!(served_during(0, 3, &faults), Ok([2].into()));
     }
+}
+
+/// With this seed, such a member wins after the leader has lost both its links, and the clients wait for over five timeouts.
+#[test]
+fn clients_are_served_after_a_member_whose_store_hangs_has_won_the_election() {
+    assert_eq!(crate::world::run(1_799_095_976, false).failure, None);
 }
 
 /// Members 2, 4 and 5 reach each other, but the leader reaches only member 2 of them.
