@@ -416,22 +416,36 @@ impl World {
         self.cut.lock().clear();
         self.apply_cuts();
         self.all().into_iter().for_each(|host| self.start(host));
-        let healed = Instant::now();
-        let recovers = || !self.plan.loses_most && !self.was_founded_without_quorum();
-        while recovers() && !self.is_whole() && healed.elapsed() < RECOVERY {
-            // A process may start or end once more, by what was already under way.
-            self.all().into_iter().for_each(|host| self.start(host));
-            sleep(Duration::from_millis(200)).await;
-        }
-        if recovers() {
-            self.verify().await;
-        } else {
-            sleep(Duration::from_secs(5)).await;
+        if let Err(failure) = self.recover().await {
+            self.env.trace.fail(failure);
         }
         clients.iter().for_each(JoinHandle::abort);
         [operates, reaps].iter().for_each(JoinHandle::abort);
         self.all().into_iter().for_each(|host| self.crash(host, Crash::Kill));
         self
+    }
+
+    /// Waits until the cluster is whole, and verifies it. Returns why a host is not available in time.
+    async fn recover(self: &Arc<Self>) -> Result<(), String> {
+        let deadline = Instant::now() + RECOVERY;
+        let recovers = || !self.plan.loses_most && !self.was_founded_without_quorum();
+        loop {
+            while recovers() && !self.is_whole() && Instant::now() < deadline {
+                // A process may start or end once more, by what was already under way.
+                self.all().into_iter().for_each(|host| self.start(host));
+                sleep(Duration::from_millis(200)).await;
+            }
+            if !recovers() {
+                sleep(Duration::from_secs(5)).await;
+                return Ok(());
+            }
+            let members = self.members();
+            let verified = self.verify().await;
+            // A removal that the operator proposed during the faults can commit only now. The host then joins again.
+            if self.members() == members || Instant::now() >= deadline {
+                return verified;
+            }
+        }
     }
 
     /// A founder can lose its disk while its promise is on the way to another one, which then founds the cluster with
@@ -451,13 +465,13 @@ impl World {
         all.len() as u64 == self.plan.founders + self.plan.grows && all.iter().all(|host| self.serving(*host).is_some())
     }
 
-    /// Checks that all hosts serve and have all acknowledged writes.
-    async fn verify(&self) {
+    /// Returns an error if a host does not serve or catch up. A missing acknowledged write fails the run at once.
+    async fn verify(&self) -> Result<(), String> {
         let written = self.written.lock().clone();
         for host in self.all() {
             let Some((process, node)) = self.serving(host) else {
                 let waits = self.hosts.lock()[&host].waits.join("; ");
-                return self.env.trace.fail(format_args!("host {host} does not serve: {waits}"));
+                return Err(format!("host {host} does not serve: {waits}"));
             };
             // A member that was cut off serves, but has yet to catch up. Its first linearizable read waits for that.
             let (sender, receiver) = oneshot::channel();
@@ -469,7 +483,7 @@ impl World {
                 let _ = sender.send(());
             });
             if !matches!(timeout(RECOVERY, receiver).await, Ok(Ok(()))) {
-                return self.env.trace.fail(format_args!("host {host} does not catch up"));
+                return Err(format!("host {host} does not catch up"));
             }
             for key in &written {
                 let range = RangeRequest {
@@ -488,6 +502,7 @@ impl World {
                 }
             }
         }
+        Ok(())
     }
 }
 
@@ -562,6 +577,12 @@ fn one_command_line_never_founds_two_clusters() {
             last.join("\n")
         );
     }
+}
+
+#[test]
+fn a_host_joins_again_if_its_removal_commits_after_the_faults() {
+    let report = run(1_799_096_047, false, |_| {});
+    assert_eq!(report.failure, None);
 }
 
 /// Each rule against a second cluster is needed: without it, the simulation finds one.
