@@ -127,7 +127,11 @@ impl Facts {
             return Some(Reason::Trouble(trouble));
         }
         let served_now = self.served_by(self.leader);
-        if voter.is_sound() && served_then != served_now && self.reach(&served_then) > self.reach(&served_now) {
+        // If the quorum of its heartbeats needs a hanging log, the leader commits nothing and yet prevents an election.
+        // Then any successor is better, because even one that does not apply can pass the leadership on.
+        let blocks_all = served_now.is_empty() && self.is_quorum(|_, other| other.responds);
+        let may_lead = voter.is_sound() || blocks_all;
+        if may_lead && served_then != served_now && self.reach(&served_then) > self.reach(&served_now) {
             return Some(Reason::ServesMore);
         }
         if !voter.is_sound() || !served_then.is_superset(&served_now) {

@@ -84,6 +84,22 @@ fn a_hanging_leader_stays_unless_a_quorum_can_vote() {
 }
 
 #[test]
+fn only_a_leader_that_blocks_all_hands_over_to_a_voter_that_does_not_apply() {
+    let mut facts = healthy(5);
+    for unreachable in [2, 5] {
+        facts.set_link(1, unreachable, LinkState::Down);
+        facts.voter(unreachable).responds = false;
+    }
+    facts.voter(3).applies = false;
+    facts.voter(4).applies = false;
+    assert_eq!(facts.best(), None, "it can commit");
+    facts.voter(4).log = LogSpeed::Hanging;
+    assert_eq!(facts.best(), Some((3, Reason::ServesMore)));
+    facts.voter(4).responds = false;
+    assert_eq!(facts.best(), None, "it falls silent, and the others elect a leader");
+}
+
+#[test]
 fn a_slow_leader_stays_if_only_it_reaches_all() {
     let mut facts = healthy(3);
     facts.trouble = Some(Trouble::DiskTooSlow);

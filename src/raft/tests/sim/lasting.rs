@@ -27,8 +27,12 @@ const WAIT_ELECTIONS: u32 = 5;
 /// What the manual adds to that if a member wins an election although it does not apply, because it must hand over.
 const HANDOVER_ELECTIONS: u32 = 2;
 
-/// How long the faults last. Within this time, a leader without a quorum falls silent and speaks again.
-const LASTING_ELECTIONS: u32 = 10;
+/// The longest wait if each connected majority has a member that does not apply, and leadership moves more than once.
+const DETOUR_ELECTIONS: u32 = 10;
+
+/// How long the faults last. Within this time, a leader without a quorum falls silent and speaks again. It must exceed
+/// each allowed wait, because a wait ends with the faults.
+const LASTING_ELECTIONS: u32 = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -125,7 +129,11 @@ pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTre
     let waits = join_all(members.iter().map(|member| longest_wait(world, *member, period))).await;
     let applies = |id: u64| !faults.contains(&Fault::ApplyHangs(id)) && !faults.contains(&Fault::SlowApply(id));
     let winners: Vec<u64> = world.env.leaders.lock().values().skip(earlier_terms).copied().collect();
-    let allowed_elections = if winners.into_iter().all(applies) {
+    let majorities = connected_majorities(members.len() as u64, faults);
+    let has_healthy_majority = majorities.iter().any(|group| group.iter().copied().all(applies));
+    let allowed_elections = if !has_healthy_majority && winners.len() > 1 {
+        DETOUR_ELECTIONS
+    } else if winners.into_iter().all(applies) {
         WAIT_ELECTIONS
     } else {
         WAIT_ELECTIONS + HANDOVER_ELECTIONS
@@ -136,22 +144,18 @@ pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTre
         .filter(|(_, wait)| **wait <= world.env.election * allowed_elections);
     let served: BTreeSet<u64> = in_time.map(|(member, _)| *member).collect();
     let is_served = |group: &BTreeSet<u64>| group.iter().all(|id| served.contains(id) || !applies(*id));
-    let majorities = connected_majorities(members.len() as u64, faults);
     if majorities.is_empty() || majorities.iter().any(is_served) {
         return Ok(served);
     }
-    // A leader with a quorum hands over only to a neighbour that applies. If no connected majority contains such a
+    // A leader that can commit hands over only to a neighbour that applies. If no connected majority contains such a
     // neighbour, the leader stays, and must serve all of them.
-    if let Some(leader) = world.leader().filter(|leader| served.contains(leader)) {
+    if let Some(leader) = world.leader() {
         let is_linked = |id: &u64| !faults.iter().any(|fault| fault.breaks(&[leader, *id].into()));
-        let successors: BTreeSet<u64> = members
-            .iter()
-            .copied()
-            .filter(is_linked)
-            .filter(|id| applies(*id))
-            .collect();
+        let neighbours: Vec<u64> = members.iter().copied().filter(is_linked).collect();
+        let can_commit = neighbours.len() > members.len() / 2;
+        let successors: BTreeSet<u64> = neighbours.into_iter().filter(|id| applies(*id)).collect();
         let is_out_of_reach = |majority: &BTreeSet<u64>| majority.is_disjoint(&successors);
-        if served.is_superset(&successors) && majorities.iter().all(is_out_of_reach) {
+        if can_commit && served.is_superset(&successors) && majorities.iter().all(is_out_of_reach) {
             return Ok(served);
         }
     }
@@ -189,12 +193,27 @@ async fn try_requests(world: &World, member: u64) -> bool {
 
 /// [`check_progress`] in a new cluster that member 1 leads.
 pub fn served_during(seed: u64, size: u64, faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
+    served_after(seed, size, &[], faults)
+}
+
+/// The same, but the stores hang one write earlier. Only then does a leader that commits nothing see that they hang.
+pub fn served_after_stores_hang(seed: u64, size: u64, faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
+    let is_of_store = |fault: &Fault| matches!(fault, Fault::ApplyHangs(_));
+    let earlier: Vec<Fault> = faults.iter().copied().filter(is_of_store).collect();
+    served_after(seed, size, &earlier, faults)
+}
+
+fn served_after(seed: u64, size: u64, earlier: &[Fault], faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
     let plan = |plan: &mut Plan| {
         calm(size)(plan);
         plan.apply_window = 8;
     };
     in_world(seed, false, plan, async |world| {
         led_by_first(&world).await;
+        if !earlier.is_empty() {
+            earlier.iter().for_each(|fault| fault.inject(&world));
+            longest_wait(&world, 1, ELECTION / 10).await;
+        }
         let served = check_progress(&world, faults).await;
         world.env.trace.failure().map_or(served, Err)
     })
@@ -249,6 +268,18 @@ fn a_leader_with_a_quorum_does_not_hand_over_through_a_member_whose_store_hangs(
     assert!(served_during(0, 5, &faults).unwrap().is_superset(&[2, 4, 5].into()));
     faults.push(Fault::ApplyHangs(2));
     assert_eq!(served_during(0, 5, &faults), Ok([1, 3].into()));
+}
+
+/// The leader gets heartbeats from members 3 and 4, but can't commit, because the log of member 4 hangs.
+#[test]
+fn a_leader_that_can_not_commit_hands_over_through_a_member_whose_store_hangs() {
+    let faults = [
+        Fault::Cut(1, 2),
+        Fault::Cut(1, 5),
+        Fault::ApplyHangs(3),
+        Fault::DiskHangs(4),
+    ];
+    assert_eq!(served_after_stores_hang(0, 5, &faults), Ok([2, 5].into()));
 }
 
 #[test]
