@@ -23,6 +23,8 @@ use super::{Admission, Cause, Charge, Refusal, is_due};
 pub(super) const CONNECTION_BYTES: usize = 30 << 10;
 /// The part of it that is the receive buffer.
 const BUFFER_BYTES: usize = 8 << 10;
+/// Estimated memory that the HTTP/2 library takes for one burst of calls, before admission sees any of them.
+const BURST_BYTES: usize = 1 << 20;
 
 /// How long a connection must be idle, or its client must read nothing, before it can be evicted.
 const IDLE_MILLIS: u64 = 1000;
@@ -216,7 +218,7 @@ impl Connection {
     /// Refuses a connection that opens over a thousand calls at once while the process is full. Refusing each call is
     /// not enough, because the HTTP/2 library keeps memory for refused calls, too.
     pub(crate) fn check_burst(&self) -> Result<(), Refusal> {
-        if self.admission.overhead.process_has_room(0, Priority::Request) {
+        if self.admission.overhead.process_has_room(BURST_BYTES, Priority::Request) {
             Ok(())
         } else {
             Err(self.admission.refuse(Cause::Evicted))

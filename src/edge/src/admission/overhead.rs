@@ -14,6 +14,9 @@ use super::refusing_budget::{Charge, Meter};
 
 /// How long a measurement of the resident memory is used.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
+/// A measurement also expires once callers have asked for this fraction of the memory limit, because a fast CPU fills
+/// the rest of a small limit within one interval.
+const SAMPLE_BYTES_DIVISOR: u64 = 128;
 
 /// Charges of a lower priority are refused earlier, so that a full member still accepts and serves short requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,11 +40,19 @@ impl Priority {
     }
 }
 
+/// A measurement of the resident memory.
+struct Sample {
+    taken: Instant,
+    resident_bytes: u64,
+    /// What callers have asked for since then. Refused callers count, because a refusal takes memory too.
+    requested_bytes: u64,
+}
+
 pub(super) struct Overhead {
     meter: Arc<Meter>,
     process_bytes: u64,
-    /// The last measurement of the resident memory.
-    sample: Mutex<Option<(Instant, u64)>>,
+    measure: fn() -> Option<u64>,
+    sample: Mutex<Option<Sample>>,
 }
 
 impl Overhead {
@@ -49,6 +60,7 @@ impl Overhead {
         Self {
             meter: Meter::new(limits.overhead_bytes),
             process_bytes: limits.process_bytes,
+            measure: anonymous_bytes,
             sample: Mutex::default(),
         }
     }
@@ -74,9 +86,47 @@ impl Overhead {
     }
 
     pub fn process_has_room(&self, bytes: usize, priority: Priority) -> bool {
+        let bytes = bytes as u64;
+        let requested_max = self.process_bytes / SAMPLE_BYTES_DIVISOR;
         let mut sample = self.sample.lock();
-        sample.take_if(|(at, _)| at.elapsed() > SAMPLE_INTERVAL);
-        let (_, resident) = sample.get_or_insert_with(|| (Instant::now(), anonymous_bytes().unwrap_or(0)));
-        *resident + bytes as u64 <= self.process_bytes / 100 * priority.ceilings().1
+        sample.take_if(|old| old.taken.elapsed() > SAMPLE_INTERVAL || old.requested_bytes + bytes > requested_max);
+        let sample = sample.get_or_insert_with(|| Sample {
+            taken: Instant::now(),
+            resident_bytes: (self.measure)().unwrap_or(0),
+            requested_bytes: 0,
+        });
+        sample.requested_bytes += bytes;
+        sample.resident_bytes + bytes <= self.process_bytes / 100 * priority.ceilings().1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    thread_local! {
+        /// Stands for the memory of the process, which the other tests would disturb.
+        static RESIDENT_BYTES: Cell<u64> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn requests_that_arrive_within_one_interval_stop_at_the_ceiling() {
+        const REQUEST_BYTES: usize = 16 << 10;
+        let overhead = Overhead {
+            meter: Meter::new(usize::MAX),
+            process_bytes: 64 * MIB,
+            measure: || Some(RESIDENT_BYTES.get()),
+            sample: Mutex::default(),
+        };
+        RESIDENT_BYTES.set(50 * MIB);
+        while overhead.process_has_room(REQUEST_BYTES, Priority::Request) {
+            RESIDENT_BYTES.set(RESIDENT_BYTES.get() + REQUEST_BYTES as u64);
+        }
+        // The ceiling is 85 % of the limit.
+        assert_eq!(RESIDENT_BYTES.get() / MIB, 54);
     }
 }

@@ -166,11 +166,12 @@ impl Ticket {
     /// Watchers end out of sight of the transport, so the memory of the process limits them instead of a charge.
     fn add_watcher(&self, message_bytes: usize) -> Result<(), Refusal> {
         let bytes = WATCHER_BYTES + message_bytes;
-        if self.0.watcher_bytes.fetch_add(bytes, Relaxed) + bytes < WATCHERS_STEP_BYTES {
+        let step = self.0.watcher_bytes.fetch_add(bytes, Relaxed) + bytes;
+        if step < WATCHERS_STEP_BYTES {
             return Ok(());
         }
         self.0.watcher_bytes.store(0, Relaxed);
-        if self.admission().overhead.process_has_room(bytes, Priority::Connection) {
+        if self.admission().overhead.process_has_room(step, Priority::Connection) {
             Ok(())
         } else {
             Err(self.admission().refuse(Cause::Requests))
