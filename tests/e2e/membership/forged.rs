@@ -111,6 +111,7 @@ fn lie(cluster: &mut Cluster, from: usize, to: usize) -> ForgedIdentity {
             from: ids[0],
             to: ids[1],
             incarnation: 0,
+            // The real one, because `to` refuses another boot as a copy until it notices that `from` is down.
             boot: 1,
             level: quorate_store::command::LEVEL_MAX,
             priority: None,
@@ -186,7 +187,6 @@ fn a_hello_for_another_member_is_no_evidence_of_a_rollback() {
             let hello = Hello {
                 to,
                 incarnation,
-                boot: u64::MAX,
                 ..lie.hello
             };
             let state = MemberState {
