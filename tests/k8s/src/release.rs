@@ -15,7 +15,7 @@ use crate::firewall::Firewall;
 use crate::kubectl::{attempt, get, helm, kubectl, wait_for};
 use crate::settings::Settings;
 
-pub use client::finish;
+pub use client::{finish, finish_without_failure};
 
 /// The name of the release, and so of its StatefulSet.
 pub const NAME: &str = "kv";

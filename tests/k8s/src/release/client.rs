@@ -197,7 +197,15 @@ impl Release {
         self.load_with_timeout(Duration::from_secs(1))
     }
 
-    pub fn load_with_timeout(&self, timeout: Duration) -> Running {
+    /// Starts a load for [`finish_without_failure`]. It has etcdctl's timeout, because a busy machine can keep the
+    /// clients from running for a second.
+    pub fn load_without_faults(&self) -> Running {
+        let load = self.load_with_timeout(Duration::from_secs(5));
+        load.wait_acknowledged(100);
+        load
+    }
+
+    fn load_with_timeout(&self, timeout: Duration) -> Running {
         let (endpoints, _) = wait_for("the Secret for applications", TIMEOUT, || self.endpoints());
         let load = Load::at(endpoints, &self.dir).clients(8).watchers(1).retrying();
         load.thinking(Duration::from_millis(20)).timeout(timeout).start()
@@ -214,5 +222,18 @@ pub fn finish(load: Running) -> String {
         record.responded(),
         record.failed() + record.unknown(),
         record.longest_pause().as_millis()
+    )
+}
+
+/// Like [`finish`], but no request may have failed.
+pub fn finish_without_failure(load: Running) -> String {
+    load.wait_acknowledged(100);
+    let record = load.finish();
+    record.check();
+    assert!(record.errors.is_empty(), "no request may fail: {:?}", record.errors);
+    let pause = record.longest_pause().as_millis();
+    format!(
+        "{} requests, none failed, longest time without a write {pause} ms",
+        record.responded()
     )
 }

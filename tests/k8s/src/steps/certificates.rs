@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::kubectl::wait_for;
-use crate::release::{Release, TIMEOUT};
+use crate::release::{Release, TIMEOUT, finish_without_failure};
 use crate::servers::Server;
 use crate::settings::Settings;
 
@@ -18,7 +18,7 @@ pub fn cert_manager(settings: &Settings) -> String {
         release.wait_healthy(3);
     }
 
-    let loads = releases.each_ref().map(Release::load);
+    let loads = releases.each_ref().map(Release::load_without_faults);
     let before = releases.each_ref().map(|release| (release.starts(), loaded(release)));
     for release in &releases {
         for role in ["server", "peer", "client"] {
@@ -35,9 +35,7 @@ pub fn cert_manager(settings: &Settings) -> String {
             }
         });
         release.exec("endpoint health --cluster --dial-timeout=10s").unwrap();
-        let record = load.finish();
-        record.check();
-        assert_eq!(record.failed() + record.unknown(), 0, "no request may fail");
+        finish_without_failure(load);
         assert_eq!(release.starts(), starts, "no member may restart");
         release.kubectl(&["annotate", "statefulset", "kv", "quorate.io/rotate-ca=now"]);
         release.wait_warning("NotOwnCA");

@@ -1,20 +1,14 @@
 //! What the previous release has installed is upgraded in place.
 
-use std::time::Duration;
-
-use quorate_kit::load::Running;
 use serde_json::json;
 
 use super::backup::{back_up_continuously, wait_backed_up, with_secret};
 use super::logins::{CERTIFICATE, as_shop};
 use crate::controller::{self, Replaced};
 use crate::kubectl::wait_for;
-use crate::release::{NAME, Release, TIMEOUT};
+use crate::release::{NAME, Release, TIMEOUT, finish_without_failure};
 use crate::servers::Server;
 use crate::settings::Settings;
-
-/// That of etcdctl.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn install_previous_controller(settings: &Settings) -> Replaced {
     let replaced = Replaced::begin();
@@ -23,31 +17,13 @@ fn install_previous_controller(settings: &Settings) -> Replaced {
     replaced
 }
 
-fn start_load(release: &Release) -> Running {
-    let load = release.load_with_timeout(REQUEST_TIMEOUT);
-    load.wait_acknowledged(100);
-    load
-}
-
-fn finish_without_failure(load: Running) -> String {
-    load.wait_acknowledged(100);
-    let record = load.finish();
-    record.check();
-    assert!(record.errors.is_empty(), "{:?}", record.errors);
-    let pause = record.longest_pause().as_millis();
-    format!(
-        "{} requests, none failed, longest time without a write {pause} ms",
-        record.responded()
-    )
-}
-
 pub fn chart(settings: &Settings) -> String {
     let _replaced = install_previous_controller(settings);
     let mut release = Release::install(&settings.previous(), "previous", &["image.tag=previous", "founders=1"]);
     release.wait_members(3, TIMEOUT);
     release.put("kept", "yes");
     let members = release.ids();
-    let load = start_load(&release);
+    let load = release.load_without_faults();
 
     controller::deploy(settings, &[]);
     release.settings = settings.clone();
@@ -86,7 +62,7 @@ pub fn object(settings: &Settings) -> String {
     let credentials = user_secret();
     let members = release.ids();
     let starts = release.starts();
-    let load = start_load(&release);
+    let load = release.load_without_faults();
 
     controller::deploy(settings, &[]);
     // Only the new controller pins a key.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::controller::{self, Actions};
 use crate::kubectl::{kubectl, wait_for};
-use crate::release::{Release, TIMEOUT, is_ready, name_of};
+use crate::release::{Release, TIMEOUT, finish_without_failure, is_ready, name_of};
 use crate::settings::Settings;
 
 pub fn rotate(settings: &Settings) -> String {
@@ -26,7 +26,7 @@ pub fn rotate(settings: &Settings) -> String {
         release.kubectl(&["annotate", "statefulset", "kv", "quorate.io/rotate-ca-pause=30s"]);
     }
     let before = releases.each_ref().map(identity);
-    let load = releases[0].load();
+    let load = releases[0].load_without_faults();
     let began = Instant::now();
     let mut actions = Actions::from_now(settings);
     let mut requests = 0;
@@ -65,18 +65,12 @@ pub fn rotate(settings: &Settings) -> String {
     });
     // The load ends with a new connection, so it needs the new files, which the kubelet would have given to a pod.
     releases[0].endpoints().unwrap();
-    let record = load.finish();
-    record.check();
-    assert_eq!(record.failed() + record.unknown(), 0, "no request may fail");
+    let load = finish_without_failure(load);
     for (release, (pods, _)) in releases.iter().zip(before) {
         assert_eq!(identity(release).0, pods, "no member may restart");
         release.put("after", "the rotation");
     }
-    format!(
-        "{} s; {} requests and {requests} new connections, none failed",
-        began.elapsed().as_secs(),
-        record.responded()
-    )
+    format!("{} s; {requests} new connections; {load}", began.elapsed().as_secs())
 }
 
 pub fn space(settings: &Settings) -> String {
