@@ -197,9 +197,8 @@ impl Release {
         self.load_with_timeout(Duration::from_secs(1))
     }
 
-    /// Starts a load for [`finish_without_failure`]. It has etcdctl's timeout, because a busy machine can keep the
-    /// clients from running for a second.
-    pub fn load_without_faults(&self) -> Running {
+    /// Starts a load with etcdctl's timeout, and waits until it is being served.
+    pub fn load_for_rollout(&self) -> Running {
         let load = self.load_with_timeout(Duration::from_secs(5));
         load.wait_acknowledged(100);
         load

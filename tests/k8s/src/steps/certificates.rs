@@ -18,7 +18,7 @@ pub fn cert_manager(settings: &Settings) -> String {
         release.wait_healthy(3);
     }
 
-    let loads = releases.each_ref().map(Release::load_without_faults);
+    let loads = releases.each_ref().map(Release::load);
     let before = releases.each_ref().map(|release| (release.starts(), loaded(release)));
     for release in &releases {
         for role in ["server", "peer", "client"] {

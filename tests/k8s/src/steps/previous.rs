@@ -23,7 +23,7 @@ pub fn chart(settings: &Settings) -> String {
     release.wait_members(3, TIMEOUT);
     release.put("kept", "yes");
     let members = release.ids();
-    let load = release.load_without_faults();
+    let load = release.load_for_rollout();
 
     controller::deploy(settings, &[]);
     release.settings = settings.clone();
@@ -62,7 +62,7 @@ pub fn object(settings: &Settings) -> String {
     let credentials = user_secret();
     let members = release.ids();
     let starts = release.starts();
-    let load = release.load_without_faults();
+    let load = release.load_for_rollout();
 
     controller::deploy(settings, &[]);
     // Only the new controller pins a key.

@@ -26,7 +26,7 @@ pub fn rotate(settings: &Settings) -> String {
         release.kubectl(&["annotate", "statefulset", "kv", "quorate.io/rotate-ca-pause=30s"]);
     }
     let before = releases.each_ref().map(identity);
-    let load = releases[0].load_without_faults();
+    let load = releases[0].load();
     let began = Instant::now();
     let mut actions = Actions::from_now(settings);
     let mut requests = 0;
