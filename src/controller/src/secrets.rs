@@ -64,6 +64,7 @@ impl SecretNames {
 
 /// Creates the certificates of a `QuorateCluster` that are missing, and renews those that are due.
 pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &str) -> Result<(), Error> {
+    let mut missing = None;
     match cluster.spec.tls.mode {
         TlsMode::Secrets => {}
         TlsMode::CertManager => {
@@ -76,6 +77,10 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
             // cert-manager keeps entries that are not its own.
             let secret = format!("{}-client", cluster.name);
             let read = read(namespace, std::slice::from_ref(&secret)).await?;
+            if !read.contains_key(&secret) {
+                // The caller must retry, even if cert-manager issues the Secret before `check` reads it.
+                missing = Some(CertificateError::Missing(secret.clone()));
+            }
             let entries = certificates::Entries::from([(certificates::ENDPOINTS.to_owned(), endpoints.to_owned())]);
             let lacks = |found: &ExistingSecret| {
                 found
@@ -135,8 +140,9 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
         .err()
         .map(|error| format!("tls.lifetime {error}"));
     let mut hosts = tls.extra_hosts.iter().filter_map(|host| host.parse::<Host>().err());
-    match lifetime.or_else(|| hosts.next().map(|error| format!("tls.extraHosts: {error}"))) {
-        Some(invalid) => Err(CertificateError::Other(invalid).into()),
+    let invalid = lifetime.or_else(|| hosts.next().map(|error| format!("tls.extraHosts: {error}")));
+    match invalid.map(CertificateError::Other).or(missing) {
+        Some(fault) => Err(fault.into()),
         None => Ok(()),
     }
 }

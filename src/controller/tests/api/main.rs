@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod backups;
+mod cert_manager;
 mod fake_api;
 mod fake_pods;
 mod isolation;
