@@ -185,18 +185,22 @@ fn clients_as_peers(settings: &Settings) -> Option<String> {
         "peer-cert-allowed-uri",
     ];
     let is_separate = settings.is_changed(flag) && settings.text(flag) != settings.text(PEERS.cert);
-    let has_one_ca = || settings.is_changed(PEERS.ca) && includes(&settings.text(PEERS.ca), &settings.text(CLIENTS.ca));
+    let has_one_ca =
+        || settings.is_changed(PEERS.ca) && may_include(&settings.text(PEERS.ca), &settings.text(CLIENTS.ca));
     (is_separate && has_one_ca() && !lists.iter().any(|list| settings.is_changed(list))).then(|| {
         format!(
-            "with {} and one CA for both ports, a client's certificate may pass for a member's: list the members in {}",
+            "with {} and CAs that may be related, a client's certificate may pass for a member's: list the members in {}",
             settings.as_written(flag),
             settings.beside(flag, lists[0])
         )
     })
 }
 
-/// Whether a CA in the first file is one of the second file, or has issued one. The listeners report an unreadable file.
-fn includes(peers: &str, clients: &str) -> bool {
+/// Whether the CAs of the first file may vouch for the clients of the second. The listeners report an unreadable file.
+///
+/// A client can send the intermediates that link the two. So an intermediate counts as apart only if the files show where it
+/// leads: to another CA of its own file, or to the issuer that it shares with the peers' CA.
+fn may_include(peers: &str, clients: &str) -> bool {
     fn parse<T: AsRef<[u8]>>(file: &[T]) -> Vec<X509Certificate<'_>> {
         Vec::from_iter(
             file.iter()
@@ -206,8 +210,10 @@ fn includes(peers: &str, clients: &str) -> bool {
     let [ours, theirs] = [peers, clients].map(|path| certificates(Path::new(path)).unwrap_or_default());
     let (ours, theirs) = (parse(&ours), parse(&theirs));
     let leads_to = |client: &X509Certificate<'_>, peer: &X509Certificate<'_>| {
-        let is_intermediate = client.issuer() != client.subject();
-        client.public_key().raw == peer.public_key().raw || (is_intermediate && client.issuer() == peer.subject())
+        let issuer = client.issuer();
+        let is_issuer_known = issuer == peer.issuer() || theirs.iter().any(|ca| ca.subject() == issuer);
+        let may_be_below = issuer != client.subject() && (issuer == peer.subject() || !is_issuer_known);
+        client.public_key().raw == peer.public_key().raw || may_be_below
     };
     peers == clients
         || theirs

@@ -59,7 +59,11 @@ fn flag_with_words_of(variable: &str) -> Option<&'static Flag> {
         let is_telling = |word: &&str| !["ETCD", "CLIENT", "PEER"].contains(word);
         name.split('_').filter(is_telling).collect()
     }
-    let given = words(variable);
+    // Other programs call these settings so.
+    let variable = variable
+        .replace("_PATH", "_FILE")
+        .replace("CLIENT_AUTH", "CLIENT_CERT_AUTH");
+    let given = words(&variable);
     let is_meant = |flag: &&Flag| {
         let name = flag.env_name();
         let own = words(&name);
