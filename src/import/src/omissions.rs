@@ -58,7 +58,11 @@ pub async fn list(from: &impl Cluster, to: &impl Cluster, copied: Copied) -> Res
 async fn find(from: &impl Cluster, to: &impl Cluster, copied: Copied) -> Result<Vec<String>> {
     let old = from.quick_client().await?;
     let users = match access(&old).await {
-        Err(status) if is_denied(&status) => return Ok(vec!["the users, because --from-user is not root".to_owned()]),
+        Err(status) if is_denied(&status) => {
+            return Ok(vec![
+                "the users, because only root can read them (give --from-user=root)".to_owned(),
+            ]);
+        }
         users => users.map_err(text)?,
     };
     let limits = limit_names(&old).await.map_err(text)?;
@@ -92,7 +96,7 @@ async fn passwords(from: &impl Cluster, copied: Copied) -> Result<Option<String>
     }
     let user = users.into_iter().find(|user| user != "root");
     Ok(user
-        .map(|user| format!("the passwords of users such as {user}, unless you have given them the same ones there")))
+        .map(|user| format!("the passwords of users such as {user}, which can't be compared (give them the same ones there, and confirm that with --partial)")))
 }
 
 /// What the new cluster does not show counts as missing.

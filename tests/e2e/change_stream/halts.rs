@@ -510,6 +510,23 @@ fn an_import_notices_a_v2_deletion_after_an_inexact_copy() {
 }
 
 #[test]
+fn an_import_notices_that_all_v2_keys_were_deleted_after_an_inexact_copy() {
+    requires!(Etcd34);
+    let clusters = Clusters::of(Binary::etcd34());
+    clusters.old.v2("PUT", "/a", "value=1");
+    // A cluster that has had v2 keys gets an inexact copy.
+    clusters.new.v2("PUT", "/own", "value=1");
+    ok(&clusters.dir, &clusters.line("import --v2 --replace"));
+    clusters.old.v2("DELETE", "/a", "");
+    assert_has(
+        &clusters.fails("import --stop-writes"),
+        &["v2 keys such as /a", "delete them in the new one"],
+    );
+    clusters.new.v2("DELETE", "/a", "");
+    ok(&clusters.dir, &clusters.line("import --stop-writes"));
+}
+
+#[test]
 fn an_import_notices_v2_roles_logins_and_passwords() {
     requires!(Etcd34);
     let clusters = Clusters::of(Binary::etcd34());

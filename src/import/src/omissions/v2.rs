@@ -53,15 +53,13 @@ pub async fn find(from: &impl Cluster, to: &impl Cluster, is_quorate: bool) -> R
     let source_id = status.header.unwrap_or_default().cluster_id;
     let copied_index = imports.ok().and_then(|imports| copied_v2_index(&imports, source_id));
     if let Some(node) = first_difference(&old_nodes, &new_nodes, copied_index.unwrap_or(0)) {
-        let command = if new_nodes.is_empty() {
-            "import --v2"
-        } else {
-            "import --v2 --replace"
+        let remedy = match (old_nodes.is_empty(), new_nodes.is_empty()) {
+            // `--replace` refuses an empty source.
+            (true, _) => "the old cluster has none, so delete them in the new one unless they are its own",
+            (false, true) => "stop their clients, and run `quoratectl import --v2`",
+            (false, false) => "stop their clients, and run `quoratectl import --v2 --replace`",
         };
-        omissions.push(format!(
-            "v2 keys such as {}, or changes to them (stop their clients, and run `quoratectl {command}`)",
-            node.key
-        ));
+        omissions.push(format!("v2 keys such as {}, or changes to them ({remedy})", node.key));
     }
     let new_access = access(&new).await.unwrap_or_default();
     if let Some((name, _)) = old_access.iter().find(|part| !new_access.contains(part)) {
@@ -97,7 +95,9 @@ fn first_difference<'a>(old: &'a Nodes, new: &'a Nodes, copied_index: u64) -> Op
         (copy.dir, &copy.value) == (node.dir, &node.value) && lasts_as_long
     };
     // An inexact import gives the keys new indexes, so nothing tells its keys from those that clients have added since.
-    let may_be_inexact = pairs.iter().any(|(node, copy)| !is_exact(node, copy));
+    // Without a key in common, only the record of an exact import rules one out.
+    let is_unknown = pairs.is_empty() && copied_index == 0;
+    let may_be_inexact = is_unknown || pairs.iter().any(|(node, copy)| !is_exact(node, copy));
     let may_be_copy = |node: &Node| may_be_inexact || node.modified_index <= copied_index;
     // A key with a TTL may only have expired a little earlier in the old cluster.
     let is_deleted = |node: &&Node| may_be_copy(node) && node.expiration.is_none() && !old.contains_key(&node.key);
