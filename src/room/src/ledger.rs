@@ -1,0 +1,116 @@
+//! What a member reclaims next, so that it refuses a write only while its live data don't fit.
+//!
+//! ```text
+//! history presses on a limit ─► compact its older half ─► a slow read holds the rows ─► end that read
+//!                                         └─► free pages fill the volume or the quota ─► defragment
+//! ```
+//!
+//! For example, a store is at revision 1,000, has never been compacted, and its history takes four fifths of the quota. The
+//! member compacts at 501. If those revisions were small, the pressure remains, and it compacts at 751 once their rows are
+//! removed. So it reaches the present only if nothing less makes room.
+
+use std::time::Duration;
+
+use crate::usage::{Pressure, Resource, Usage};
+use crate::volume::Volume;
+
+/// A younger read probably ends by itself, and writes can wait that long.
+const READ_GRACE: Duration = Duration::from_secs(1);
+
+/// What a member has and may use, at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Ledger {
+    pub usages: Vec<Usage>,
+    pub volume: Volume,
+    pub revision: i64,
+    /// −1 if the store was never compacted.
+    pub compacted: i64,
+    /// False if the operator has set a retention, or the cluster takes no compactions now.
+    pub may_compact: bool,
+    /// The file still has rows that a compaction removes.
+    pub is_removing: bool,
+    /// The oldest comes first.
+    pub reads: Vec<Read>,
+}
+
+/// A response that the member produces while its client reads it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Read {
+    pub id: u64,
+    pub age: Duration,
+    /// A compaction can't remove what is visible at this revision.
+    pub revision: Option<i64>,
+    /// For a read of a whole commit: the size of the file at its start. The store can't reuse those pages.
+    pub file_bytes: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Compact {
+        revision: i64,
+        cause: Resource,
+    },
+    /// The rows of a compaction are being removed. If that is urgent, it should skip its hash.
+    AwaitRemoval {
+        is_urgent: bool,
+    },
+    EndRead {
+        id: u64,
+        cause: Resource,
+    },
+}
+
+impl Ledger {
+    /// `None` if no limit is near, or nothing can be reclaimed.
+    pub fn next_step(&self) -> Option<Step> {
+        if let Some(read) = self.overdue_reads().find(|read| self.fills_volume(read)) {
+            let cause = Resource::Volume;
+            return Some(Step::EndRead { id: read.id, cause });
+        }
+        let worst = self.usages.iter().max_by_key(|usage| usage.pressure())?;
+        let cause = worst.resource;
+        let is_urgent = match worst.pressure() {
+            Pressure::Low => return None,
+            Pressure::High => false,
+            Pressure::Critical => true,
+        };
+        if self.is_removing {
+            let holds_rows = |read: &&Read| is_urgent && read.revision.is_some_and(|at| at < self.compacted);
+            return Some(match self.overdue_reads().find(holds_rows) {
+                Some(read) => Step::EndRead { id: read.id, cause },
+                None => Step::AwaitRemoval { is_urgent },
+            });
+        }
+        let oldest = self.compacted.max(1);
+        let revision = self.revision - (self.revision - oldest) / 2;
+        (self.may_compact && revision > oldest).then_some(Step::Compact { revision, cause })
+    }
+
+    fn overdue_reads(&self) -> impl Iterator<Item = &Read> {
+        self.reads.iter().filter(|read| read.age >= READ_GRACE)
+    }
+
+    /// Whether the read has cost more space than is left. A snapshot of a full member that takes no writes costs none.
+    fn fills_volume(&self, read: &Read) -> bool {
+        let (Some(before), Some(available)) = (read.file_bytes, self.volume.available) else {
+            return false;
+        };
+        // A file shrinks when another one replaces it, and the read keeps the old one.
+        let held = match self.volume.file.checked_sub(before) {
+            None if self.volume.file < before / 8 * 7 => before,
+            grown => grown.unwrap_or(0),
+        };
+        held > available.max(self.volume.reserve / 4)
+    }
+
+    /// Whether the member should defragment its file.
+    pub fn should_shrink(&self) -> bool {
+        // Free pages refuse no write at the quota, but etcd's alerts compare the file's size with it.
+        let is_near = |usage: &Usage| usage.resource == Resource::Quota && self.volume.file >= usage.limit / 10 * 9;
+        let fills_quota = self.usages.iter().any(is_near) && self.volume.free_pages() >= self.volume.file / 8;
+        fills_quota && self.volume.reserve_beside_copy().is_some() || self.volume.should_shrink()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+use super::*;
+
+const MB: u64 = 1_000_000;
+
+fn quota(live: u64, history: u64) -> Usage {
+    Usage {
+        resource: Resource::Quota,
+        limit: 100 * MB,
+        used: live + history,
+        history,
+    }
+}
+
+fn ledger(usage: Usage) -> Ledger {
+    Ledger {
+        usages: vec![usage],
+        revision: 1000,
+        compacted: -1,
+        may_compact: true,
+        ..Ledger::default()
+    }
+}
+
+fn read(id: u64, age_secs: u64, revision: i64) -> Read {
+    Read {
+        id,
+        age: Duration::from_secs(age_secs),
+        revision: Some(revision),
+        file_bytes: None,
+    }
+}
+
+#[test]
+fn compactions_halve_the_history_until_the_present() {
+    let mut ledger = ledger(quota(0, 80 * MB));
+    let mut revisions = Vec::new();
+    while let Some(Step::Compact { revision, .. }) = ledger.next_step() {
+        revisions.push(revision);
+        ledger.compacted = revision;
+    }
+    assert_eq!(revisions, [501, 751, 876, 938, 969, 985, 993, 997, 999, 1000]);
+}
+
+#[test]
+fn nothing_is_compacted_with_room_or_against_a_retention() {
+    assert_eq!(ledger(quota(10 * MB, 60 * MB)).next_step(), None);
+    assert_eq!(ledger(quota(100 * MB, 0)).next_step(), None);
+    let retained = Ledger {
+        may_compact: false,
+        ..ledger(quota(0, 100 * MB))
+    };
+    assert_eq!(retained.next_step(), None);
+}
+
+#[test]
+fn a_read_ends_only_if_writes_need_its_rows() {
+    let step = |history, reads: &[Read]| {
+        let ledger = Ledger {
+            compacted: 500,
+            is_removing: true,
+            may_compact: false,
+            reads: reads.to_vec(),
+            ..ledger(quota(0, history))
+        };
+        ledger.next_step()
+    };
+    let waits = |is_urgent| Some(Step::AwaitRemoval { is_urgent });
+    assert_eq!(step(80 * MB, &[read(1, 60, 10)]), waits(false));
+    assert_eq!(step(90 * MB, &[read(1, 60, 500), read(2, 0, 10)]), waits(true));
+    let cause = Resource::Quota;
+    assert_eq!(
+        step(90 * MB, &[read(1, 60, 500), read(2, 9, 20), read(3, 5, 10)]),
+        Some(Step::EndRead { id: 2, cause })
+    );
+}
+
+#[test]
+fn a_snapshot_ends_only_if_it_has_cost_more_than_is_left() {
+    let is_ended = |file: u64, available: u64| {
+        let snapshot = Read {
+            revision: None,
+            file_bytes: Some(100 * MB),
+            ..read(1, 60, 0)
+        };
+        let volume = Volume {
+            file: file * MB,
+            available: Some(available * MB),
+            reserve: 64 * MB,
+            ..Volume::default()
+        };
+        let ledger = Ledger {
+            volume,
+            reads: vec![snapshot],
+            ..ledger(quota(0, 0))
+        };
+        ledger.next_step().is_some()
+    };
+    assert!(!is_ended(100, 0) && !is_ended(99, 0) && !is_ended(200, 150));
+    assert!(is_ended(200, 50));
+    assert!(is_ended(20, 50), "the file was replaced");
+}
+
+#[test]
+fn free_pages_near_the_quota_are_worth_a_copy() {
+    let shrinks = |file: u64, in_use: u64| {
+        let volume = Volume {
+            file: file * MB,
+            in_use: in_use * MB,
+            ..Volume::default()
+        };
+        let ledger = Ledger {
+            volume,
+            ..ledger(quota(0, 0))
+        };
+        ledger.should_shrink()
+    };
+    assert!(shrinks(90, 70) && shrinks(300, 200));
+    assert!(!shrinks(89, 0), "far below the quota");
+    assert!(!shrinks(100, 95), "a copy would be nearly as large");
+}

@@ -1,0 +1,132 @@
+//! How much of a limit old revisions may take.
+//!
+//! The measure is the room that the live data leave, and not the limit. So a store that is mostly live keeps some history
+//! too, and is not compacted after each write. With a quota of 100 MB:
+//!
+//! | live data | a compaction is due at | slow reads end at |
+//! |--:|--:|--:|
+//! | 20 MB | 80 MB in use | 90 MB |
+//! | 92 MB | 98 MB | 99 MB |
+
+/// A limit, and what counts towards it. All figures are bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    pub resource: Resource,
+    pub limit: u64,
+    pub used: u64,
+    /// The part of `used` that a compaction up to the present would free.
+    pub history: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource {
+    Quota,
+    Memory,
+    Volume,
+    /// The share of a prefix with a quota.
+    Prefix,
+}
+
+impl Resource {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Quota => "backend quota",
+            Self::Memory => "memory quota",
+            Self::Volume => "volume",
+            Self::Prefix => "share of a prefix",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    /// There is room, or a compaction would not make any.
+    Low,
+    /// A compaction is due.
+    High,
+    /// Writes are about to wait, so slow reads must give way too.
+    Critical,
+}
+
+/// Less history than this part of a limit is not worth the watches that a compaction may cancel.
+const GAIN_DIVISOR: u64 = 128;
+/// Another program can fill a volume on which the store is tiny. A compaction then helps nobody.
+const VOLUME_GAIN_MIN: u64 = 4 << 20;
+
+impl Usage {
+    pub fn free(self) -> u64 {
+        self.limit.saturating_sub(self.used)
+    }
+
+    pub fn pressure(self) -> Pressure {
+        // Eighths of the room. A volume must also hold a second file, for a defragmentation or a peer's snapshot.
+        let (high, critical, gain_min) = match self.resource {
+            Resource::Volume => (3, 5, VOLUME_GAIN_MIN),
+            Resource::Quota | Resource::Memory | Resource::Prefix => (6, 7, 1),
+        };
+        let eighth = self.history.saturating_add(self.free()) / 8;
+        if self.history < gain_min.max(self.limit / GAIN_DIVISOR) || self.history <= high * eighth {
+            Pressure::Low
+        } else if self.history <= critical * eighth {
+            Pressure::High
+        } else {
+            Pressure::Critical
+        }
+    }
+}
+
+/// Whether the `NOSPACE` alarm holds: until the write that raised it would fit, and a hundredth of the quota is free. A write of
+/// more than half of the quota stops no others. `refused_bytes` is `None` after a restart.
+pub fn is_exhausted(used: u64, quota: u64, refused_bytes: Option<u64>) -> bool {
+    /// More than the largest request by default.
+    const WRITE_BYTES: u64 = 2 << 20;
+    let needed = refused_bytes.unwrap_or(WRITE_BYTES.min(quota / 10));
+    quota.saturating_sub(used) <= needed.clamp(quota / 100, quota / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1_000_000;
+
+    fn pressure(resource: Resource, live: u64, history: u64) -> Pressure {
+        let usage = Usage {
+            resource,
+            limit: 100 * MB,
+            used: live + history,
+            history,
+        };
+        usage.pressure()
+    }
+
+    #[test]
+    fn history_may_take_most_of_what_live_data_leave() {
+        for (live, history, expected) in [
+            (20 * MB, 60 * MB, Pressure::Low),
+            (20 * MB, 61 * MB, Pressure::High),
+            (20 * MB, 71 * MB, Pressure::Critical),
+            (92 * MB, 6 * MB, Pressure::Low),
+            (92 * MB, 7 * MB, Pressure::High),
+            (120 * MB, MB, Pressure::Critical),
+            (100 * MB, MB / 2, Pressure::Low),
+        ] {
+            assert_eq!(pressure(Resource::Quota, live, history), expected, "{live} {history}");
+        }
+    }
+
+    #[test]
+    fn a_volume_keeps_room_for_a_second_file() {
+        assert_eq!(pressure(Resource::Volume, 20 * MB, 30 * MB), Pressure::Low);
+        assert_eq!(pressure(Resource::Volume, 20 * MB, 31 * MB), Pressure::High);
+        assert_eq!(pressure(Resource::Volume, 97 * MB, 3 * MB), Pressure::Low);
+    }
+
+    #[test]
+    fn the_alarm_ends_when_the_refused_write_fits() {
+        for (refused, last_exhausted) in [(Some(1), 990), (Some(200), 800), (Some(5000), 500), (None, 900)] {
+            assert!(is_exhausted(last_exhausted, 1000, refused), "{refused:?}");
+            assert!(!is_exhausted(last_exhausted - 1, 1000, refused), "{refused:?}");
+        }
+    }
+}
