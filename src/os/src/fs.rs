@@ -52,6 +52,13 @@ pub fn free_bytes(path: &Path) -> Option<u64> {
     available(&rustix::fs::statvfs(path).ok()?)
 }
 
+/// The size of the volume on which `path` is, or would be created. `None` if the file system does not report it.
+pub fn volume_bytes(path: &Path) -> Option<u64> {
+    let path = std::path::absolute(path).ok()?;
+    let volume = path.ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
+    (volume.f_blocks > 0).then(|| volume.f_blocks.saturating_mul(volume.f_frsize))
+}
+
 /// Like [`free_bytes`], for the volume of an open file.
 pub fn free_bytes_beside(file: &File) -> Option<u64> {
     available(&rustix::fs::fstatvfs(file).ok()?)

@@ -236,6 +236,9 @@ pub(crate) struct Shared {
     apply_window: u64,
     /// The last committed position that lay beyond that window.
     withheld_commit: AtomicU64,
+    /// The log space for the leader's appends that are not synced yet, and whether the last one found none.
+    admitted_bytes: AtomicU64,
+    is_log_paused: AtomicBool,
     view: LeaderView,
     /// True while this member leads, has applied the entries of all earlier terms, and keeps the deadlines of all
     /// leases.

@@ -52,6 +52,9 @@ pub struct Options {
     /// because then the same operations always lead to the same order of disk calls. Default true.
     pub prepare_ahead: bool,
     pub observer: Arc<dyn Observer>,
+    /// Frees so many bytes of the volume, and returns false if it can't. A write to a segment needs space only if its blocks
+    /// are shared, as after a `cp` on XFS or a snapshot on btrfs. Default: frees nothing.
+    pub make_room: Arc<dyn Fn(u64) -> bool + Send + Sync>,
     /// Called once, on the writer thread, when a write or sync has failed. From then on the log acknowledges nothing,
     /// so the process should end. The waiting callers get their errors after this call.
     pub on_fatal: Arc<dyn Fn(&Error) + Send + Sync>,
@@ -68,6 +71,7 @@ impl Options {
             applied: None,
             prepare_ahead: true,
             observer: Arc::new(()),
+            make_room: Arc::new(|_| false),
             on_fatal: Arc::new(|_| {}),
         }
     }

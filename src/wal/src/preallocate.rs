@@ -427,10 +427,15 @@ impl Preparer {
         })
     }
 
+    /// `u64::MAX` if the file system does not report it.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.disk.free_bytes(&self.dir).unwrap_or(u64::MAX)
+    }
+
     /// The largest acceptable size that the disk has space for. This writes nothing.
     fn largest_fitting_size(&self, request: SegmentRequest) -> Result<u64, CreateError> {
         // If the free space is unknown, try to write.
-        let free = self.disk.free_bytes(&self.dir).unwrap_or(u64::MAX);
+        let free = self.free_bytes();
         request.sizes().find(|bytes| *bytes <= free).ok_or(CreateError {
             error: Error::NoSpace,
             costly: false,

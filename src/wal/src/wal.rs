@@ -383,6 +383,16 @@ impl Wal {
         (core.writable_bytes + ready).saturating_sub((core.queued_bytes + core.writing_bytes) as u64)
     }
 
+    /// Asks the file system for the free space of the log's volume. `u64::MAX` if it does not report it.
+    pub fn free_disk_bytes(&self) -> u64 {
+        self.0.shared.preparer.free_bytes()
+    }
+
+    /// How many segments have entries that are not purged, including the current one.
+    pub fn segments(&self) -> usize {
+        self.0.shared.core.lock().files.len()
+    }
+
     /// About how many bytes of operations are not synced yet. They are held in memory.
     pub fn unsynced_bytes(&self) -> usize {
         let core = self.0.shared.core.lock();

@@ -6,6 +6,7 @@
 //!
 //! [`Writer::run_task`] handles one batch and does not depend on the thread, so a simulation can call it directly.
 
+use std::io::ErrorKind::StorageFull;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -526,7 +527,13 @@ impl Writer {
 
     fn write(&mut self, bytes: &[u8], offset: u64) -> Result<(), Error> {
         let segment = self.current();
-        let wrote = segment.file.write_at(bytes, offset);
+        // Unlike a failed sync, a write that found no space leaves nothing in doubt, so it may be repeated.
+        let wrote = loop {
+            match segment.file.write_at(bytes, offset) {
+                Err(error) if error.kind() == StorageFull && (self.options.make_room)(bytes.len() as u64) => {}
+                wrote => break wrote,
+            }
+        };
         wrote.map_err(|e| Error::Write {
             segment: segment.id,
             offset,

@@ -5,19 +5,63 @@ use crate::handle::read_state;
 use crate::peer::message::AppendRange;
 use crate::types::{LogId, TypeConfig, position};
 use futures_util::FutureExt;
+use openraft::EntryPayload;
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use quorate_store::planted;
 use std::pin::pin;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
+use tracing::{info, warn};
 
 /// openraft responds to a heartbeat within this time, unless it waits for something else.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(20);
 
+/// What the log adds to an entry, at most.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+
+/// The log space that a follower has promised to an append, until that is synced.
+pub(super) struct Admitted<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
 impl Shared {
+    /// `None` if the log has no room for the entries. openraft would end the member for that, so the follower refuses them
+    /// before, and the leader tries again. Entries of elections and membership changes have a reserve of their own.
+    pub(super) fn admit_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<Admitted<'_>> {
+        // An entry counts twice, because one that does not fit into the current segment may leave as much unused.
+        let sizes = request.entries.iter().map(|entry| match &entry.payload {
+            EntryPayload::Normal(batch) => 2 * (batch.len() + ENTRY_OVERHEAD_BYTES) as u64,
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        });
+        let (total, bytes) = (&self.admitted_bytes, sizes.sum());
+        let admitted = Admitted { total, bytes };
+        let needed = total.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if bytes == 0 {
+            return Some(admitted);
+        }
+        let wal = &self.wal;
+        let can_grow = || self.proposer.log_grows() && wal.free_disk_bytes() >= needed + wal.segment_bytes();
+        let fits = wal.writable_bytes() >= needed || can_grow();
+        match (self.is_log_paused.swap(!fits, Ordering::Relaxed), fits) {
+            (false, false) => {
+                warn!("the log has no room for the leader's entries; this member lags until there is space")
+            }
+            (true, true) => info!("the log has room again"),
+            _ => {}
+        }
+        fits.then_some(admitted)
+    }
+
     /// Handles an append, or a heartbeat, which is an append without entries.
     pub(crate) async fn append(
         &self,
@@ -85,7 +129,6 @@ mod tests {
     use crate::{Node, Options};
     use futures_util::StreamExt;
     use futures_util::stream::FuturesUnordered;
-    use openraft::EntryPayload;
     use openraft::entry::RaftEntry;
     use quorate_store::Store;
     use quorate_wal::Wal;

@@ -8,6 +8,7 @@ use crate::peer::Purge;
 use crate::peer::purge_holds::PurgeHolds;
 use crate::types::position;
 use openraft::errors::Fatal;
+use quorate_room::volume::{LOG_BYTES_MIN, retained_log_bytes};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
@@ -15,12 +16,6 @@ use tracing::warn;
 
 /// Payload bytes after which the log is purged, however few entries they are.
 const PURGE_AFTER_BYTES: u64 = 64 << 20;
-
-/// Payload bytes that a purge leaves at most, for followers that lag. The larger the store, the more a snapshot costs
-/// that the log could have saved.
-fn reserve_bytes(store_bytes: u64) -> u64 {
-    (store_bytes / 4).clamp(256 << 20, 2 << 30)
-}
 
 /// When to purge, and what to keep.
 pub(super) struct Schedule {
@@ -48,7 +43,10 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         let (purged, last) = shared.wal.state();
         let purged = purged.map_or(0, |pos| pos.index);
         let long = last.is_some_and(|last| last.index.saturating_sub(purged) > entries);
-        let large = log.appended_bytes() - purged_at > PURGE_AFTER_BYTES;
+        let retained = retained_log_bytes(shared.store.sizes().in_use_bytes, shared.wal.free_disk_bytes());
+        // On a volume that is nearly full, the store needs each segment that the log can spare.
+        let is_cramped = retained == LOG_BYTES_MIN && shared.wal.segments() > 2;
+        let large = is_cramped || log.appended_bytes() - purged_at > PURGE_AFTER_BYTES.min(retained / 4);
         // On a full disk, new entries can only go into purged segments.
         let short_of_space = !shared.proposer.log_grows();
         // A new member that replayed the whole log would fill its disk in the same way. Without the first entry, it gets a
@@ -58,7 +56,11 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         // A single voter has no followers that need the reserve, and on a full disk the space is needed for writes. The
         // reserve is limited in bytes too, because entries may be large, and a peer that lacks more than that is better
         // served by a snapshot.
-        let by_bytes = log.with_bytes_behind(reserve_bytes(shared.store.sizes().in_use_bytes));
+        let by_bytes = match log.with_bytes_behind(retained) {
+            // The sizes of the entries from before this start are not known.
+            0 if is_cramped => safe,
+            by_bytes => by_bytes,
+        };
         let kept = safe.saturating_sub(reserve).max(by_bytes.min(safe));
         let target = if shared.sole_voter.is_active() || short_of_space {
             safe

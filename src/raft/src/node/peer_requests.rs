@@ -183,6 +183,8 @@ impl Service {
                 // leader first, and take it for one that this member has had no contact with.
                 self.shared
                     .record_leader_contact(request.vote.leader_id.term, from.from);
+                let admitted = self.shared.admit_append(&request);
+                let _admitted = admitted.ok_or_else(|| refusal(Reason::NotReady, "this member's disk is full"))?;
                 let response = self.shared.append(request, is_awaited).await.map_err(ended)?;
                 Response::Append(message::put_append_response(&response))
             }

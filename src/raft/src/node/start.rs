@@ -268,6 +268,8 @@ impl Node {
             election_timeout,
             apply_window: options.apply_window,
             withheld_commit: Default::default(),
+            admitted_bytes: Default::default(),
+            is_log_paused: Default::default(),
             view: LeaderView::default(),
             leading: watch::Sender::new(false),
             members_changed,

@@ -159,7 +159,8 @@ impl Shared {
         }
     }
 
-    /// Whether the quorum needs a follower whose disk is full. Further writes would use up its log, and it would exit.
+    /// Whether the quorum needs a follower whose disk is full. Further writes would use up its log, and deletes
+    /// would then find no quorum.
     pub(super) fn needs_full_follower(&self) -> bool {
         let own = self.identity.member;
         let is_full = |id: u64| {

@@ -178,6 +178,8 @@ impl Starting {
         store.range_bytes_max = store.range_bytes_max.min(plan.responses);
         let mut log = quorate_wal::Options::new(data_dir.wal());
         log.cache_bytes = plan.log;
+        let volume_bytes = quorate_os::fs::volume_bytes(&log.dir).unwrap_or(u64::MAX);
+        log.segment_bytes = quorate_room::volume::segment_bytes(volume_bytes);
         log.observer = observers.disk.clone();
         let on_fatal = self.reporter.on_fatal();
         // `{:#}` adds the causes, which the text of the error itself leaves out.
