@@ -176,7 +176,11 @@ fn the_log_names_a_slow_disk() {
 #[test]
 fn free_pages_do_not_fill_the_quota() {
     const QUOTA: f64 = (24 << 20) as f64;
-    let own = start_with(|config| config.flag(&format!("--quota-backend-bytes={QUOTA}")));
+    let own = start_with(|config| {
+        config
+            .flag(&format!("--quota-backend-bytes={QUOTA}"))
+            .flag(crate::support::KEEP_HISTORY)
+    });
     let rpc = own.node.rpc();
     let size = || figure(&own.node, "etcd_mvcc_db_total_size_in_bytes");
     let filling = rpc.clone();
@@ -210,6 +214,7 @@ fn compacted_rows_that_await_their_removal_raise_no_alarm() {
         config
             .flag("--quota-backend-bytes=4000000")
             .flag("--backend-batch-interval=2s")
+            .flag(crate::support::KEEP_HISTORY)
     });
     let rpc = own.node.rpc();
     wait_for(async move {

@@ -64,13 +64,13 @@ async fn a_member_without_room_to_delete_its_keys_warns_and_refuses_writes() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_full_recovers_by_itself_with_copy_on_write() {
-    use crate::mounts::Btrfs;
+    use crate::mounts::Image;
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
     requires!(Mounts);
     let dir = TestDir::new();
     let image = TestDir::new();
-    let Some(_small) = Btrfs::mount(&image.path().join("btrfs"), dir.path(), 400) else {
+    let Some(_small) = Image::mount("btrfs", &image.path().join("btrfs"), dir.path(), 400) else {
         return quorate_kit::tools::skip("this kernel has no btrfs");
     };
     let node = dir.path().join("node");
@@ -269,7 +269,8 @@ async fn the_copy_of_a_stopped_member_borrows_the_reserve() {
     let refusal = quoratectl::fails(&["defrag", &data_dir]);
     assert_eq!(refusal.matches("nothing was changed").count(), 1, "{refusal}");
     assert!(
-        before > 0 && reserve_bytes() == before,
+        // The store may have grown by some pages when it was opened.
+        before > 1 << 20 && reserve_bytes() >= before - (1 << 20),
         "{} of {before}",
         reserve_bytes()
     );
@@ -346,10 +347,10 @@ fn a_leader_with_a_full_store_keeps_the_entries_that_a_follower_lacks() {
 }
 
 #[test]
-fn a_leader_with_a_full_disk_hands_over() {
+fn a_leader_with_a_full_disk_hands_over_and_lags_until_it_has_space() {
     requires!(Mounts);
     let dir = TestDir::new();
-    let _small = Tmpfs::mount(dir.path(), 100);
+    let _small = Tmpfs::mount(dir.path(), 500);
     let mut cluster = Cluster::of(&binary())
         .members(3)
         .flag_of(0, &format!("--data-dir={}", dir.path().join("data").display()))
@@ -358,12 +359,19 @@ fn a_leader_with_a_full_disk_hands_over() {
     until("m0 to lead", LIMIT, || (cluster.leader() == Some(0)).then_some(()));
     fill_up(&dir.path().join("ballast"));
     let rpc = cluster[1].rpc();
-    // More than the log has allocated. The full member exits at the end of its log.
-    for number in 0..200 {
+    // The full member uses up its reserve, and then its log.
+    let has_paused = (0..400).any(|number| {
         until("a write at a member with space", LIMIT, || {
-            handle().block_on(put(&rpc, format!("{number}"), noise(200_000))).ok()
+            handle().block_on(put(&rpc, format!("{number}"), noise(500_000))).ok()
         });
-    }
+        cluster[0]
+            .log()
+            .contains("the log has no room for the leader's entries")
+    });
+    assert!(has_paused, "{}", cluster[0].tail());
+    std::fs::remove_file(dir.path().join("ballast")).unwrap();
+    cluster.wait_equal();
+    assert_eq!(cluster.running().len(), 3);
     assert!(
         cluster[0]
             .log()

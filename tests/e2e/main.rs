@@ -103,6 +103,7 @@ mod power;
 mod pressure;
 mod protections;
 mod quoratectl;
+mod reclaim;
 mod recovery;
 mod snapshot;
 mod store_format;

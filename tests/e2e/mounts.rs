@@ -83,20 +83,21 @@ impl Drop for Freezable<'_> {
     }
 }
 
-/// A small btrfs in a file. Btrfs writes changed blocks to free space, unless the file has the flag `NOCOW`. It is
-/// unmounted on drop.
-#[cfg(target_os = "linux")]
-pub struct Btrfs<'a>(&'a Path);
+/// A small file system in a file, of a kind that the kernel may lack. It is unmounted on drop.
+pub struct Image<'a>(&'a Path);
 
-#[cfg(target_os = "linux")]
-impl<'a> Btrfs<'a> {
-    /// Returns `None` if the kernel does not support btrfs.
-    pub fn mount(file: &Path, at: &'a Path, mib: u64) -> Option<Self> {
+impl<'a> Image<'a> {
+    /// Returns `None` if the kernel does not support this kind.
+    pub fn mount(kind: &str, file: &Path, at: &'a Path, mib: u64) -> Option<Self> {
         std::fs::File::create(file).unwrap().set_len(mib << 20).unwrap();
-        let made = Command::new("mkfs.btrfs").arg("-q").arg(file).output().unwrap();
+        let made = Command::new(format!("mkfs.{kind}"))
+            .arg("-q")
+            .arg(file)
+            .output()
+            .unwrap();
         assert_mounted(&made);
         let mut mount = Command::new("mount");
-        let done = mount.args(["-t", "btrfs", "-o", "loop"]).arg(file).arg(at).output();
+        let done = mount.args(["-t", kind, "-o", "loop"]).arg(file).arg(at).output();
         let done = done.unwrap();
         if String::from_utf8_lossy(&done.stderr).contains("unknown filesystem type") {
             return None;
@@ -106,8 +107,7 @@ impl<'a> Btrfs<'a> {
     }
 }
 
-#[cfg(target_os = "linux")]
-impl Drop for Btrfs<'_> {
+impl Drop for Image<'_> {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(self.0).status();
     }

@@ -6,19 +6,18 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::raw::{Raw, Windows, finish, frame};
-use quorate_kit::{Rpc, latency, requires, wait};
+use quorate_kit::{Rpc, latency, requires};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
-    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest,
-    WatchRequest, WatchResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, PutRequest, RangeRequest,
+    RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 
 use crate::support::{
-    COMPACT, DELETE, RANGE, TXN, WATCH, assert_serves, metric, noise, percentile, prefix, put, put_at, start,
-    start_with,
+    COMPACT, DELETE, RANGE, TXN, WATCH, assert_serves, noise, percentile, prefix, put, put_at, start, start_with,
 };
 
 const MIB: u64 = 1 << 20;
@@ -560,43 +559,6 @@ async fn a_range_stream_comes_in_bounded_pieces() {
     let whole: RangeResponse = rpc.unary(RANGE, &prefix("big/")).await.unwrap();
     let kvs: Vec<_> = pieces.into_iter().flat_map(|piece| piece.kvs).collect();
     assert!(kvs == whole.kvs);
-}
-
-/// The read keeps compacted rows at its member alone, and an alarm would stop the writes of all members.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_raises_no_alarm() {
-    let own = start_with(|config| config.flag("--quota-backend-bytes=16777216"));
-    let rpc = own.node.rpc();
-    let put = |key: String| {
-        let request = PutRequest::new(key, noise(100_000), 0);
-        let rpc = rpc.clone();
-        async move { rpc.unary::<PutResponse>("/etcdserverpb.KV/Put", &request).await }
-    };
-    for key in 0..50 {
-        put(format!("big/{key}")).await.unwrap();
-    }
-    let windows = Windows {
-        stream: 20_000,
-        connection: 65_535,
-    };
-    let mut raw = Raw::connect(own.node.address(), windows).await.unwrap();
-    let list = frame(&prefix("big/").encode_to_vec());
-    let (response, _stream) = raw.start(RANGE, list, true).await.unwrap();
-    wait::until("the read to begin", LIMIT, || {
-        (metric(&own.node, "etcd_mvcc_db_open_read_transactions") > 0.0).then_some(())
-    });
-    let mut puts = 0;
-    while let Ok(written) = put("other".to_owned()).await {
-        let compaction = CompactionRequest {
-            revision: written.header.unwrap().revision,
-            physical: false,
-        };
-        let _: CompactionResponse = rpc.unary("/etcdserverpb.KV/Compact", &compaction).await.unwrap();
-        puts += 1;
-        assert!(puts < 200, "the quota holds");
-    }
-    assert_eq!(finish(response).await.unwrap().grpc_status.as_deref(), Some("0"));
-    put("other".to_owned()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,6 +19,9 @@ pub const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
+/// Without this flag, old revisions give way before a member refuses a write.
+pub const KEEP_HISTORY: &str = "--auto-compaction-retention=0";
+
 /// A node and its directory. The fields are dropped in this order, so the node stops before its files are deleted.
 pub struct TestNode {
     pub node: Node,

@@ -151,7 +151,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Member, Full, "listen-client-http-urls", Kind::Urls, "", Same, "Comma-separated URLs for HTTP requests only. If it is set, the client URLs serve only gRPC."),
 
     flag(Limits, Full, "quota-backend-bytes", Kind::IntSize, "0", Same, "Size of the data in bytes at which writes are refused. 0: 2 GiB. Negative: no limit."),
-    flag(Limits, Full, "auto-disarm-nospace", Kind::Bool, "false", Same, "Disarm the NOSPACE alarm when less than 90 % of the quota is in use again. Quorate only."),
+    flag(Limits, Full, "auto-disarm-nospace", Kind::Bool, "false", Same, "When the quota has room, also disarm a NOSPACE alarm that a client has raised for this member. Members always disarm those that they have raised. Quorate only."),
     flag(Limits, Full, "prefix-quotas", Kind::List, "", Same, "Comma-separated limits for the live keys and values below a prefix, as in /shop/=100MiB. The smallest of all members counts. 0: no limit. Quorate only."),
     flag(Limits, Full, "user-rate-limits", Kind::List, "", Same, "Comma-separated limits for the requests per second that a user may send to this member, as in alice=100,*=1000,root=0. *: each other user, and each address of callers without a name. 0: no limit. Quorate only."),
     flag(Limits, Full, "max-txn-ops", Kind::Uint, "128", Same, "Maximum number of operations in a transaction."),
@@ -264,7 +264,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Logging, Full, "warning-unary-request-duration", Kind::Duration, "300ms", Same, "Log a warning if a unary request takes longer. 0: 300ms."),
 
     flag(Upkeep, Full, "auto-compaction-mode", Kind::Text, "periodic", Same, "periodic: keep the revisions of a period. revision: keep a number of revisions."),
-    flag(Upkeep, Full, "auto-compaction-retention", Kind::Text, "0", Same, "Old revisions to keep: a duration (a plain number means hours) or a number of revisions. The leader compacts older ones. With a duration it does so every hour, or once per period if that is shorter; with revisions every 5 minutes. 0: keep all revisions."),
+    flag(Upkeep, Full, "auto-compaction-retention", Kind::Text, "0", Same, "Old revisions to keep: a duration (a plain number means hours) or a number of revisions. The leader compacts older ones. With a duration it does so every hour, or once per period if that is shorter; with revisions every 5 minutes. 0: keep all revisions. Without this setting, a member compacts old revisions only when it needs their room."),
     flag(Upkeep, Idle("compactions give way to requests automatically"), "compaction-batch-limit", Kind::Int, "0", Same, "Number of revisions removed in one step of a compaction. 0: 1000."),
     flag(Upkeep, Idle("compactions give way to requests automatically"), "compaction-sleep-interval", Kind::Duration, "0s", Same, "Pause between two steps of a compaction. 0: 10ms."),
     flag(Upkeep, Full, "watch-progress-notify-interval", Kind::Duration, "0s", Same, "Time between progress notifications to idle watchers. 0: 10m."),

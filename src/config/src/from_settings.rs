@@ -147,6 +147,8 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         leader_priority: leader_priority::leader_priority(settings, notices)?,
         gates: settings.gates("feature-gates"),
         auto_compaction: auto_compaction.clone().unwrap_or_default(),
+        has_retention: settings.is_given("auto-compaction-retention")
+            && !settings.text("auto-compaction-retention").is_empty(),
         corrupt_check_time: duration(settings, "corrupt-check-time"),
         compact_hash_check_time: duration(settings, "compact-hash-check-time"),
         backend_batch_interval: batch_interval(settings, notices),

@@ -264,6 +264,8 @@ pub struct Config {
 
     /// `--auto-compaction-mode`, `--auto-compaction-retention`
     pub auto_compaction: AutoCompaction,
+    /// Whether the operator has set a retention, even 0. The member then compacts nothing to make room.
+    pub has_retention: bool,
     /// `--corrupt-check-time`; none: never
     pub corrupt_check_time: Option<Duration>,
     /// `--compact-hash-check-time`; none: invalid

@@ -223,6 +223,10 @@ fn lending_reserve<T>(path: &Path, work: impl FnOnce(Options) -> anyhow::Result<
         while disk.reserve(reserve_bytes).is_err() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
         }
+        // Opening the store may have taken a page of that space. The next start makes up what is missing.
+        if disk.reserved() < reserve_bytes {
+            let _ = disk.reserve(reserve_bytes.saturating_sub(1 << 20));
+        }
     }
     result
 }

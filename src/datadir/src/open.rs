@@ -64,6 +64,7 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
 
     options.log.owner = record.incarnation;
     options.log.applied = required_entry(&store);
+    options.log.make_room = Arc::new(store.reserve_lender());
     let (wal, recovered) =
         Wal::open(options.log, Arc::new(RealDisk)).map_err(|error| OpenError::of_log(error, dir.wal(), dir.root()))?;
     if let Some(torn) = recovered.torn {

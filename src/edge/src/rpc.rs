@@ -69,6 +69,7 @@ pub use connection::Rpc;
 pub use method::{Kind, Method};
 pub use observe::{CallRecord, NoObserver, RpcObserver};
 pub use reply::{PieceFuture, Reply, ReplyBody};
+pub use slow_readers::Pace;
 pub use stream::{Incoming, Outgoing};
 
 /// The handlers behind the transport.

@@ -1,31 +1,29 @@
-//! Defragments the backend file: on request, and by itself before free pages fill the quota.
-//!
-//! Writes are checked against the bytes in use, so free pages never cause a refusal. Alerts, however, compare the
-//! file's size with the quota. After a defragmentation the two sizes agree again.
+//! Defragments the backend file: on request, and by itself before free pages fill the quota or the volume.
 //!
 //! A defragmentation also compresses the values from before an upgrade. The other members may have them compressed
 //! already, and accept writes for which this one has no room.
 
 use crate::member::Member;
-use crate::quota::has_room;
+use crate::reclaim::{CHECK_INTERVAL, Demand, POLL_INTERVAL};
 use quorate_runtime::background_thread;
-use quorate_store::backend::Sizes;
 use quorate_types::{Error, Status};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
-/// How often the file's size is compared with the quota.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between the members' defragmentations, because a write needs the disks of most members.
 const MEMBER_DELAY: Duration = Duration::from_secs(10);
 /// The pause after a defragmentation is this many times its duration, so that it takes at most a twentieth of the time.
 /// Where clients overwrite many values, free pages come back soon.
 const COOLDOWN_FACTOR: u32 = 20;
 const COOLDOWN_MIN: Duration = Duration::from_secs(60);
-/// Pause after a failed defragmentation. Most fail because the disk has no room for a copy.
+/// The pause after a failed defragmentation.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+/// Either pause ends after this part of it if the volume is full, because writes are refused meanwhile.
+const FULL_VOLUME_DIVISOR: u32 = 20;
+/// The store frees a replaced file gradually, and restores its reserve within this time.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Defragments on a client's request. Unlike etcd, the member serves meanwhile. As in etcd, the defragmentation runs to
 /// its end even if the client cancels the call.
@@ -33,32 +31,33 @@ pub async fn on_request(member: &Arc<Member>) -> Result<(), Status> {
     run(member, !member.limits.not_serving_in_defrag).await
 }
 
-/// Defragments a file that nears the quota because of free pages or uncompressed values. Runs until the future is dropped.
-pub async fn below_quota(member: Arc<Member>) {
-    let Some(quota) = member.limits.quota_bytes else {
-        return;
-    };
-    let mut looks = interval(CHECK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// Defragments a file whose free pages or uncompressed values take room that the member needs. Runs until the future is
+/// dropped.
+pub async fn when_needed(member: Arc<Member>) {
+    let should_shrink = || member.ledger(Demand::default()).should_shrink();
+    let is_full = || member.store.is_full() || member.node.is_log_full();
     loop {
-        looks.tick().await;
-        // A member that needs compression does not wait for its turn, because its writes would fail meanwhile.
-        if !member.is_about_to_compress(quota) {
-            if !has_many_free_pages(member.store.sizes(), quota) {
+        sleep(2 * CHECK_INTERVAL).await;
+        let quota = member.limits.quota_bytes;
+        // A member whose writes wait for the copy does not wait for its turn.
+        if !quota.is_some_and(|quota| member.is_about_to_compress(quota)) {
+            if !should_shrink() {
                 continue;
             }
-            sleep(stagger_delay(&member)).await;
-            if !has_many_free_pages(member.store.sizes(), quota) {
+            sleep_unless(stagger_delay(&member), is_full).await;
+            if !should_shrink() {
                 continue;
             }
         }
-        let sizes = member.store.sizes();
+        let volume = member.store.volume();
         info!(
-            "current-db-size-bytes" = sizes.total_bytes,
-            "current-db-size-in-use-bytes" = sizes.in_use_bytes,
+            "current-db-size-bytes" = volume.file,
+            "current-db-size-in-use-bytes" = volume.in_use,
             "quota-size-bytes" = quota,
+            "volume-available-bytes" = volume.available,
             "has-uncompressed-values" = member.store.can_compress(),
-            "free pages nearly fill the quota; defragmenting"
+            "free pages nearly fill the {}; defragmenting",
+            if volume.should_shrink() { "volume" } else { "quota" }
         );
         let begun = Instant::now();
         // The health service keeps reporting "serving", because all members may defragment within seconds of each other.
@@ -66,23 +65,25 @@ pub async fn below_quota(member: Arc<Member>) {
             Ok(()) => (begun.elapsed() * COOLDOWN_FACTOR).max(COOLDOWN_MIN),
             Err(_) => RETRY_INTERVAL,
         };
-        sleep(rest).await;
+        sleep(rest / FULL_VOLUME_DIVISOR).await;
+        sleep_unless(rest - rest / FULL_VOLUME_DIVISOR, is_full).await;
+    }
+}
+
+async fn sleep_unless(time: Duration, is_urgent: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while begun.elapsed() < time && !is_urgent() {
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
 impl Member {
-    /// Whether [`below_quota`] is going to compress old values, or is doing so.
+    /// Whether [`when_needed`] is going to compress old values, or is doing so.
     pub fn is_about_to_compress(&self, quota: u64) -> bool {
         // The file can be smaller than what the quota counts, because pages of zeros are holes in it.
         let bytes = self.store.sizes().total_bytes.max(self.store.quota_committed_bytes());
-        self.store.can_compress() && !has_room(bytes, Some(quota))
+        self.store.can_compress() && bytes >= quota - quota / 10
     }
-}
-
-/// Whether the file has 90% of the quota or more, and an eighth of it is free.
-fn has_many_free_pages(sizes: Sizes, quota: u64) -> bool {
-    let free = sizes.total_bytes.saturating_sub(sizes.in_use_bytes);
-    !has_room(sizes.total_bytes, Some(quota)) && free >= sizes.total_bytes / 8
 }
 
 /// How long this member waits, so that members defragment one after another, in the order of their ids.
@@ -123,8 +124,12 @@ fn defragment(member: &Member) -> Result<(), quorate_store::Error> {
         "starting defragment"
     );
     let done = member.store.defragment();
-    done.inspect_err(|error| warn!(%error, "failed to defragment"))?;
+    done.inspect_err(|error| warn!(error = cause(error), "failed to defragment"))?;
     let took = begun.elapsed();
+    // Writes wait for this function, and would be refused if it returned before the space is back.
+    while member.store.is_full() && begun.elapsed() < took + RESERVE_TIMEOUT {
+        std::thread::sleep(POLL_INTERVAL);
+    }
     member.counts.defrag_took.observe(took.as_secs_f64());
     let after = member.store.sizes();
     info!(
@@ -137,23 +142,10 @@ fn defragment(member: &Member) -> Result<(), quorate_store::Error> {
     Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn free_pages_near_the_quota_are_worth_a_copy() {
-        let worth = |total_bytes, in_use_bytes| {
-            let sizes = Sizes {
-                total_bytes,
-                in_use_bytes,
-                ..Sizes::default()
-            };
-            has_many_free_pages(sizes, 1000)
-        };
-        assert!(worth(900, 700));
-        assert!(worth(3000, 2000));
-        assert!(!worth(899, 0), "far below the quota");
-        assert!(!worth(1000, 950), "a copy would be nearly as large");
+/// The text of the store's error leaves out what the file system has reported.
+fn cause(error: &quorate_store::Error) -> String {
+    match error {
+        quorate_store::Error::NotDefragmented(source) => format!("{:#}", anyhow::Error::new(source.clone())),
+        error => error.to_string(),
     }
 }

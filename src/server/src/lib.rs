@@ -12,6 +12,7 @@
 //! * `integrity` — finds members whose data differ from the others';
 //! * `standby` — whether a standby is complete and current;
 //! * `member_changes` — changes of the cluster's membership;
+//! * `reclaim` — makes room near a limit;
 //! * `auto_compaction` — automatic compaction; `defragment` — defragmentation, on request and automatic;
 //! * `quota` — refuses writes beyond the quotas of backend and memory; `tenants` — the limits of prefixes and users;
 //! * `warnings` — the outages that the member foresees.
@@ -30,6 +31,7 @@ mod member;
 mod member_changes;
 mod quota;
 mod readers;
+mod reclaim;
 mod rehearsal;
 mod request_limits;
 mod run;

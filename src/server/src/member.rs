@@ -3,8 +3,9 @@
 
 use crate::access::authentication::Users;
 use crate::quota::NospaceProposal;
-use crate::quota::memory::MemoryQuota;
+use crate::quota::memory::{Full, MemoryQuota};
 use crate::readers::Readers;
+use crate::reclaim::{Demand, Reclaimer};
 use crate::request_limits::RequestLimits;
 use crate::tenants::Tenants;
 use crate::warnings::Warnings;
@@ -110,6 +111,7 @@ pub struct Member {
     /// Whether the gRPC health service reports "serving".
     pub serving: watch::Sender<bool>,
     pub nospace_proposal: NospaceProposal,
+    pub reclaimer: Reclaimer,
     pub memory_quota: MemoryQuota,
     pub tenants: Tenants,
 }
@@ -171,6 +173,7 @@ impl Member {
             defragmentation: Arc::default(),
             serving,
             nospace_proposal: NospaceProposal::default(),
+            reclaimer: Reclaimer::default(),
             memory_quota: MemoryQuota::new(plan),
         }
     }
@@ -221,6 +224,7 @@ impl Member {
             member_id,
             alarm: alarm as i32,
             active,
+            is_automatic: alarm == AlarmType::Nospace,
         };
         self.propose_own(&Command::AlarmSet(set)).await
     }
@@ -304,7 +308,19 @@ impl Member {
         }
         // The client may just have made room through another member. Boxed, because few writes get here.
         Box::pin(self.linearize()).await?;
-        quota.reserve(store, command).map_err(|full| quota.refuse(store, full))
+        let mut reserved = quota.reserve(store, command);
+        if matches!(reserved, Err(Full::State | Full::V2Keys | Full::Deletion)) {
+            let demand = Demand {
+                file_bytes: 0,
+                memory_bytes: store.demand_max(command).growth as u64,
+            };
+            let fits = || {
+                reserved = quota.reserve(store, command);
+                reserved.is_ok()
+            };
+            Box::pin(self.make_room(demand, fits)).await;
+        }
+        reserved.map_err(|full| quota.refuse(store, full))
     }
 
     /// The etcd error for a proposal that was made `ago` and has no outcome.

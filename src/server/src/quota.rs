@@ -1,28 +1,26 @@
-//! The quota of the backend (`--quota-backend-bytes`): refuses writes beyond it, and raises the NOSPACE alarm.
-//!
-//! With `--auto-disarm-nospace` the member disarms the alarm when there is room again. Without the flag, the alarm
-//! stays until an operator disarms it, as in etcd.
+//! The quota of the backend (`--quota-backend-bytes`): refuses writes beyond it once nothing can be
+//! [reclaimed](crate::reclaim), and reports that with the NOSPACE alarm for as long as it lasts.
 //!
 //! [`memory`] is the quota of the state that stays in memory.
 
 pub mod memory;
 
 use crate::member::Member;
+use crate::reclaim::{CHECK_INTERVAL, Demand, POLL_INTERVAL};
+use parking_lot::Mutex;
+use quorate_room::ledger::Step;
+use quorate_room::usage::is_exhausted;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::refusal::Limit;
-use quorate_types::{Error, Status};
+use quorate_types::{Error, MemberId, Status};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
 
-/// How often the size is compared with the quota.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The same for a write that waits for a commit.
-const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A member that finishes a compaction within this time has no backlog of them.
 const COMPACTION_LAG_MAX: Duration = Duration::from_secs(1);
 
@@ -31,6 +29,8 @@ const COMPACTION_LAG_MAX: Duration = Duration::from_secs(1);
 pub struct NospaceProposal {
     is_in_flight: AtomicBool,
     ended: Notify,
+    /// The cost of the last write that raised the alarm.
+    refused_bytes: Mutex<Option<u64>>,
 }
 
 /// etcd's clients know only the error of the quota.
@@ -46,8 +46,8 @@ impl Member {
         if cost == 0 {
             return Ok(());
         }
-        if self.store.is_full() || self.node.is_log_full() {
-            return Err(disk_full());
+        if !self.has_disk_space() {
+            Box::pin(self.wait_for_disk_space()).await?;
         }
         let Some(quota) = self.limits.quota_bytes else {
             return Ok(());
@@ -57,6 +57,15 @@ impl Member {
         }
         // Boxed, so that the future of each write stays small.
         Box::pin(self.check_after_commits(cost, quota)).await
+    }
+
+    fn has_disk_space(&self) -> bool {
+        !self.store.is_full() && !self.node.is_log_full()
+    }
+
+    pub async fn wait_for_disk_space(&self) -> Result<(), Status> {
+        let has_space = self.has_disk_space() || self.make_room(Demand::default(), || self.has_disk_space()).await;
+        has_space.then_some(()).ok_or_else(disk_full)
     }
 
     fn fits(&self, cost: u64, quota: u64) -> bool {
@@ -71,15 +80,32 @@ impl Member {
         // With frequent compactions, some rows are always about to be removed. They count only while this member lags.
         let mut catching_up = pin!(self.catch_up_with_compactions());
         let mut has_caught_up = false;
+        let demand = Demand {
+            file_bytes: cost,
+            memory_bytes: 0,
+        };
         loop {
+            let step = timeout_at(deadline, self.reclaim(demand)).await;
+            let step = step.map_err(|_| Error::NoSpace)?;
+            // If the member may not compact, the clients' own compactions count only while it lags.
+            let is_reclaiming =
+                step.is_some() && self.compacts_for_room() || matches!(step, Some(Step::EndRead { .. }));
+            if is_reclaiming {
+                catching_up.set(self.catch_up_with_compactions());
+                has_caught_up = false;
+            }
             // Read before the size, because the removal may end between the two.
             let is_freeing_space = !has_caught_up && self.store.is_freeing_space() || self.is_about_to_compress(quota);
             if self.fits(cost, quota) {
                 return Ok(());
             }
-            let is_over_quota = self.store.quota_committed_bytes().saturating_add(cost) >= quota;
-            if is_over_quota && !is_freeing_space {
-                self.raise_nospace().await;
+            let committed = self.store.quota_committed_bytes();
+            let is_over_quota = committed.saturating_add(cost) >= quota;
+            if is_over_quota && !is_reclaiming && !is_freeing_space {
+                if is_exhausted(committed, quota, Some(cost)) {
+                    *self.nospace_proposal.refused_bytes.lock() = Some(cost);
+                    self.raise_nospace().await;
+                }
                 return Err(Error::NoSpace.into());
             }
             if Instant::now() >= deadline || self.store.alarms().iter().any(is_nospace) {
@@ -91,8 +117,8 @@ impl Member {
             }
             self.store.commit_soon();
             tokio::select! {
-                () = &mut catching_up, if !has_caught_up => has_caught_up = true,
-                () = sleep(COMMIT_POLL_INTERVAL) => {}
+                () = &mut catching_up, if !has_caught_up && !is_reclaiming => has_caught_up = true,
+                () = sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -139,48 +165,37 @@ impl Member {
     }
 }
 
-/// Disarms this member's alarm, and as the leader also those of members that have left. Runs until the future is
-/// dropped.
-pub async fn auto_disarm(member: Arc<Member>) {
+/// Disarms this member's alarm when it has room. The leader also disarms those of members that are absent, which raise them
+/// again if they return without room. An alarm that a client has raised stays, unless `includes_all` is set. Runs until the
+/// future is dropped.
+pub async fn disarm(member: Arc<Member>, includes_all: bool) {
+    let store = &member.store;
     loop {
-        sleep(POLL_INTERVAL).await;
-        let members = member.store.members();
-        let leads = member.node.leader() == Some(member.id.0);
-        let has_room = !member.store.is_full() && has_room(member.store.quota_used_bytes(), member.limits.quota_bytes);
-        for alarm in member.store.alarms() {
-            let is_own = alarm.member_id == member.id.0;
-            let has_left = alarm.member_id != 0 && !members.iter().any(|other| other.id == alarm.member_id);
-            if alarm.alarm() == AlarmType::Nospace && (is_own && has_room || leads && has_left) {
-                disarm(&member, alarm.member_id).await;
+        sleep(CHECK_INTERVAL).await;
+        for alarm in store.alarms() {
+            let is_automatic = store.is_automatic(&alarm);
+            if alarm.alarm() != AlarmType::Nospace || alarm.member_id == 0 || !(is_automatic || includes_all) {
+                continue;
+            }
+            let reason = if alarm.member_id == member.id.0 {
+                let refused_bytes = *member.nospace_proposal.refused_bytes.lock();
+                let lacks_room = |quota| is_exhausted(store.quota_used_bytes(), quota, refused_bytes);
+                (!member.limits.quota_bytes.is_some_and(lacks_room)).then_some("there is room again")
+            } else {
+                let is_absent = !member.node.connected(Duration::ZERO).contains(&alarm.member_id);
+                let has_left = store.member(MemberId(alarm.member_id)).is_none();
+                let leads = member.node.leader() == Some(member.id.0);
+                (leads && (has_left || is_automatic && is_absent)).then_some("its member is absent")
+            };
+            let Some(reason) = reason else { continue };
+            match member.set_alarm(alarm.member_id, AlarmType::Nospace, false).await {
+                Ok(_) => info!(
+                    "member-id" = format_args!("{:x}", alarm.member_id),
+                    "current-db-size-in-use-bytes" = store.quota_used_bytes(),
+                    "{reason}; disarmed the NOSPACE alarm"
+                ),
+                Err(error) => warn!(error = %error.message, "could not disarm the NOSPACE alarm"),
             }
         }
-    }
-}
-
-/// A tenth of the quota must be free, so that the next writes don't raise the alarm again.
-pub fn has_room(in_use: u64, quota: Option<u64>) -> bool {
-    quota.is_none_or(|quota| in_use < quota - quota / 10)
-}
-
-async fn disarm(member: &Arc<Member>, of: u64) {
-    match member.set_alarm(of, AlarmType::Nospace, false).await {
-        Ok(_) => info!(
-            "member-id" = format_args!("{of:x}"),
-            "current-db-size-in-use-bytes" = member.store.quota_used_bytes(),
-            "there is room again; disarmed the NOSPACE alarm"
-        ),
-        Err(error) => warn!(error = %error.message, "could not disarm the NOSPACE alarm"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_tenth_of_the_quota_must_be_free() {
-        assert!(has_room(899, Some(1000)));
-        assert!(!has_room(900, Some(1000)));
-        assert!(has_room(u64::MAX, None), "no quota");
     }
 }

@@ -12,6 +12,8 @@ pub struct RequestLimits {
     pub txn_ops: usize,
     /// `--quota-backend-bytes`; `None`: no quota.
     pub quota_bytes: Option<u64>,
+    /// See [`Config::has_retention`].
+    pub has_retention: bool,
     /// `--prefix-quotas`
     pub prefix_quotas: Vec<(String, u64)>,
     /// `--user-rate-limits`
@@ -39,6 +41,7 @@ impl RequestLimits {
             strict_reconfig: config.strict_reconfig_check,
             max_learners: config.max_learners,
             quota_bytes: config.quota_backend.map(|quota| quota.0),
+            has_retention: config.has_retention,
             request_timeout: config.request_timeout(),
             election_timeout: config.election_timeout,
             not_serving_in_defrag: config.gates.is_on(STOP_GRPC_SERVICE_ON_DEFRAG),

@@ -78,7 +78,14 @@ fn find(member: &Member, config: &Config, has_compactor: bool) -> Vec<Finding> {
     let mut found = Vec::new();
     let file_bytes = member.store.quota_used_bytes();
     let quota_bytes = member.limits.quota_bytes.unwrap_or(u64::MAX);
-    if exceeds(file_bytes, quota_bytes, NEARLY_FULL_PERCENT) {
+    // Old revisions are no danger if they give way.
+    let history = member.compacts_for_room().then(|| member.store.history_size());
+    let history = history.unwrap_or_default();
+    if exceeds(
+        file_bytes.saturating_sub(history.file_bytes),
+        quota_bytes,
+        NEARLY_FULL_PERCENT,
+    ) {
         found.push((Warning::Space, format!("the quota of {quota_bytes} bytes")));
     }
 
@@ -86,7 +93,11 @@ fn find(member: &Member, config: &Config, has_compactor: bool) -> Vec<Finding> {
     let state_bytes = member.memory_quota.state_bytes() as u64;
     let v2_bytes = member.memory_quota.v2_bytes() as u64;
     for (part, used, max) in [
-        ("all state", footprint.total(), state_bytes),
+        (
+            "all state",
+            footprint.total().saturating_sub(history.memory_bytes as usize),
+            state_bytes,
+        ),
         ("v2 keys", footprint.v2_keys, v2_bytes),
     ] {
         if exceeds(used as u64, max, NEARLY_FULL_PERCENT) {
@@ -107,10 +118,11 @@ fn find(member: &Member, config: &Config, has_compactor: bool) -> Vec<Finding> {
         found.extend(full.map(|(resource, ..)| (Warning::Prefix, format!("{resource} of {prefix} ({})", quota.id))));
     }
 
-    let compacts = !matches!(
-        config.auto_compaction,
-        AutoCompaction::Periodic(Duration::ZERO) | AutoCompaction::Revision(0)
-    );
+    let compacts = !config.has_retention
+        || !matches!(
+            config.auto_compaction,
+            AutoCompaction::Periodic(Duration::ZERO) | AutoCompaction::Revision(0)
+        );
     let is_large = exceeds(file_bytes, quota_bytes, HISTORY_PERCENT)
         || exceeds(footprint.index as u64, state_bytes, HISTORY_PERCENT);
     let revisions = member.store.revision().0 - member.store.compacted().max(1);

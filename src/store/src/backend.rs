@@ -52,6 +52,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use quorate_room::volume::Volume;
 
 pub use self::applied_batches::AppliedBatches;
 pub(crate) use self::change::REMOVAL_BYTES_MAX;
@@ -217,6 +218,7 @@ impl Backend {
             in_use: AtomicU64::new(size.in_use),
             room_bytes: AtomicU64::new(0),
             lacks_room: AtomicBool::new(false),
+            available: AtomicU64::new(u64::MAX),
             queued: AtomicU64::new(0),
         });
         let committer = Committer {
@@ -271,6 +273,7 @@ impl Backend {
             disk.wait_for_space(&self.options.observer);
         }
         disk.replenish();
+        self.shared.measure_volume();
         warming::start(disk.downgrade(), self.options.warm_bytes);
     }
 
@@ -302,25 +305,41 @@ impl Backend {
         adopt: Adopt,
         check_cancelled: CheckCancelled<'_>,
     ) -> Result<(), Error> {
-        let check_cancelled = || {
-            check_cancelled()?;
-            self.shared.control.lock().refusal()?;
-            if self.is_full() {
-                Err(Error::NoSpaceForCopy)
-            } else {
-                Ok(())
-            }
-        };
+        // First, because the committer would otherwise take back what the copy borrows.
         self.shared.control.lock().touched = Some(Touched::default());
-        let copied = self
-            .copy(disk, &check_cancelled)
-            .map_err(|error| match error {
+        let copied = self.borrow_for_copy().and_then(|reserved| {
+            let check_cancelled = || {
+                check_cancelled()?;
+                self.shared.control.lock().refusal()?;
+                // The current file has priority.
+                if self.volume().reserved < reserved || self.is_stalled() {
+                    Err(Error::NoSpaceForCopy)
+                } else {
+                    Ok(())
+                }
+            };
+            let copy = self.copy(disk, &check_cancelled).map_err(|error| match error {
                 Error::Disk { source, .. } if disk::is_no_space(&source) => Error::NoSpaceForCopy,
                 error => error,
-            })
-            .and_then(|copy| self.hand_over(copy, adopt, &check_cancelled));
+            })?;
+            self.hand_over(copy, adopt, &check_cancelled)
+        });
         self.shared.control.lock().touched = None;
         copied
+    }
+
+    /// Makes room for a copy of the file. Returns the size that the reserve must keep meanwhile.
+    fn borrow_for_copy(&self) -> Result<u64, Error> {
+        self.shared.measure_volume();
+        let volume = self.volume();
+        // Only an attempt shows how small the values of format 1 get.
+        let attempt = self.can_compress().then_some(volume.reserve);
+        let kept = volume.reserve_beside_copy().or(attempt).ok_or(Error::NoSpaceForCopy)?;
+        if kept >= volume.reserved {
+            return Ok(kept);
+        }
+        self.release_reserve(volume.reserved - kept);
+        Ok(self.volume().reserved)
     }
 
     fn copy(&self, disk: Arc<dyn Disk>, check_cancelled: CheckCancelled<'_>) -> Result<DefragmentCopy, Error> {
@@ -464,10 +483,24 @@ impl Backend {
         }
     }
 
-    /// True while the disk has no space for the whole reserve. Meanwhile the store should refuse writes that make it
-    /// grow.
+    /// True while the disk has no space for the whole reserve.
     pub fn is_full(&self) -> bool {
         self.shared.is_full()
+    }
+
+    /// Whether the disk has room for writes that make the store grow. Cheap enough to call for every request.
+    pub(crate) fn admits_growth(&self) -> bool {
+        let has_space = !self.is_full() || !self.is_stalled() && self.volume().admits_growth();
+        has_space && !self.shared.lacks_room.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn volume(&self) -> Volume {
+        self.shared.volume()
+    }
+
+    /// Gives a part of the reserve back to the volume. False if none was left.
+    pub(crate) fn release_reserve(&self, bytes: u64) -> bool {
+        self.shared.disk.load().release(bytes).unwrap_or(false)
     }
 
     /// Sets the number and the bytes of the live keys. Deletes and expiring leases can't be refused
@@ -479,11 +512,6 @@ impl Backend {
 
     pub(crate) fn room_bytes(&self) -> u64 {
         self.shared.room_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Whether the disk had less free space than that after the last commit.
-    pub(crate) fn lacks_room(&self) -> bool {
-        self.shared.lacks_room.load(Ordering::Relaxed)
     }
 
     /// The error after which nothing more is made durable, if there was one.

@@ -15,6 +15,7 @@ mod range_piece;
 mod range_result;
 mod read;
 mod restore;
+mod room;
 mod snapshot;
 mod usage;
 
@@ -51,6 +52,7 @@ pub use self::range_piece::{DetachedPiece, Piece};
 pub use self::range_result::RangeResult;
 pub use self::read::{PartialRange, ReadPace, Selection, TxnResult, VIEW_BYTES_MAX};
 pub use self::restore::{RestoredLease, Restorer, SystemTables};
+pub use self::room::HistorySize;
 pub use self::snapshot::{Image, Pieces};
 
 /// A handle for readers; cheap to clone. It shows only applied state. Each call sees one state, and a later call never
@@ -250,6 +252,11 @@ impl Store {
         self.root.current.load().tables.read().alarms.list()
     }
 
+    /// Whether a member has raised this alarm by itself, so that a member may disarm it too.
+    pub fn is_automatic(&self, alarm: &AlarmMember) -> bool {
+        self.root.current.load().tables.read().alarms.is_automatic(alarm)
+    }
+
     pub fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
         self.root.current.load().tables.read().leases.get(id)
     }
@@ -333,7 +340,7 @@ impl Store {
     /// The disk is short of space. The caller should refuse requests that make the store grow.
     pub fn is_full(&self) -> bool {
         let shared = self.root.current.load();
-        shared.backend.is_full() || shared.backend.lacks_room()
+        !shared.backend.admits_growth()
     }
 
     /// The bytes of the disk that the store keeps free, so that it can delete all keys.

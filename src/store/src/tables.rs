@@ -68,7 +68,7 @@ impl Tables {
                     SystemTable::Cluster if name == limits::FLAGS_RECORD => tables.limits.restore(name, value),
                     SystemTable::Auth if name == quorate_types::limits::RECORD => tables.limits.restore(name, value),
                     SystemTable::Lease => tables.leases.restore(name, value),
-                    SystemTable::Alarm => tables.alarms.restore(name),
+                    SystemTable::Alarm => tables.alarms.restore(name, value),
                     SystemTable::Origin => tables.origins.restore(name, value),
                     SystemTable::Auth | SystemTable::Secret => tables.auth.restore(table, name, value),
                     _ => tables.members.restore(table, name, value),

@@ -35,6 +35,6 @@ warnings! {
     Memory = "memory", "QuorateMemoryQuotaLow", "the memory quota is nearly used up: compact, delete keys, or raise the memory limit";
     Volume = "volume", "QuorateVolumeFull", "a volume is nearly full: enlarge it";
     Prefix = "prefix", "QuoratePrefixQuotaLow", "a prefix has nearly reached its quota or its share: see `quoratectl limit list`";
-    NoCompaction = "no_compaction", "QuorateNotCompacted", "nothing compacts the history, which grows until writes are refused: set --auto-compaction-retention";
+    NoCompaction = "no_compaction", "QuorateNotCompacted", "nothing compacts the history, which grows until writes are refused: remove or change --auto-compaction-retention=0";
     Certificate = "certificate", "QuorateCertificateExpires", "the renewal of a certificate or its CA is overdue";
 }

@@ -34,7 +34,14 @@ fn a_write_beyond_the_quota_is_refused_only_after_the_alarm_is_raised() {
     let options = Cluster::of(&binary()).members(3).with_links();
     let mut cluster = options.flag("--quota-backend-bytes=100000").start();
     cluster.wait_leader();
+    let client = cluster.client();
+    wait_for(async move { client.put("live", crate::support::noise(60_000)).await.unwrap() });
+    cluster.wait_equal();
     cluster.links().delay_all(millis(100), Duration::ZERO);
+    for member in 0..3 {
+        let in_use = || crate::support::metric(&cluster[member], "etcd_mvcc_db_total_size_in_use_in_bytes");
+        wait::until("the commit", LIMIT, || (in_use() > 100_000.0).then_some(()));
+    }
     for member in 0..3 {
         let client = cluster.client_of(&[member]).without_retries();
         let refused = wait_for(async move { client.put("key", vec![b'v'; 200_000]).await.unwrap_err() });

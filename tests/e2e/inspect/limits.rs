@@ -276,6 +276,7 @@ fn a_compaction_makes_room_for_history() {
         config
             .flag("--prefix-quotas=/a/=1Mi")
             .flag("--quota-backend-bytes=33554432")
+            .flag(support::KEEP_HISTORY)
     });
     let rpc = test.node.rpc();
     // Each write shrinks the value, and all are pending at once.

@@ -297,7 +297,11 @@ fn faults_of_a_member_fire_their_alerts() {
 #[test]
 fn a_history_that_nothing_compacts_is_announced_before_it_stops_its_tenant() {
     requires!(program("prometheus"));
-    let flags = ["--quota-backend-bytes=32Mi", "--prefix-quotas=/shop/=1Mi"];
+    let flags = [
+        "--quota-backend-bytes=32Mi",
+        "--prefix-quotas=/shop/=1Mi",
+        support::KEEP_HISTORY,
+    ];
     let test = support::start_with(|config| flags.iter().fold(config, |config, flag| config.flag(flag)));
     let server = Prometheus::start(&targets(&[test.node.address()]), &hasty_rules());
     let rpc = test.node.rpc();
@@ -311,7 +315,7 @@ fn a_history_that_nothing_compacts_is_announced_before_it_stops_its_tenant() {
     let report = quorate_kit::http::get(test.node.address(), "/quorate/member")
         .unwrap()
         .text();
-    assert!(report.contains("set --auto-compaction-retention"), "{report}");
+    assert!(report.contains("change --auto-compaction-retention"), "{report}");
 
     let without_pods = Prometheus::start(&[Labels::Plain.target(0, test.node.address())], &hasty_rules());
     wait_until_firing(&without_pods, "QuorateMembersAbsent", &[""]);

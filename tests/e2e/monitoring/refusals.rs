@@ -35,10 +35,17 @@ struct Fault {
 fn fault(limit: Limit) -> Option<Fault> {
     let fault = |flags, step| Some(Fault { flags, step });
     match limit {
-        Limit::BackendQuota => fault(&["--quota-backend-bytes=2Mi"], rewrite),
+        Limit::BackendQuota => fault(&["--quota-backend-bytes=2Mi", support::KEEP_HISTORY], rewrite),
         Limit::MemoryQuota => fault(&["--memory-limit=64MiB"], add_v2_key),
         Limit::PrefixQuota => fault(&["--prefix-quotas=/a/=10"], rewrite),
-        Limit::PrefixHistory => fault(&["--prefix-quotas=/a/=1Mi", "--quota-backend-bytes=8Mi"], rewrite),
+        Limit::PrefixHistory => fault(
+            &[
+                "--prefix-quotas=/a/=1Mi",
+                "--quota-backend-bytes=8Mi",
+                support::KEEP_HISTORY,
+            ],
+            rewrite,
+        ),
         Limit::PrefixMemory => fault(&["--prefix-quotas=/a/=100M", "--memory-limit=40MiB"], add_long_keys),
         Limit::UserRate => fault(&["--user-rate-limits=*=1"], rewrite),
         Limit::UserLeases => fault(&["--bcrypt-cost=4"], exceed_leases),

@@ -66,6 +66,7 @@ fn defaults_are_etcds() {
         max_learners: 1,
         gates: Gates::default(),
         auto_compaction: AutoCompaction::Periodic(Duration::ZERO),
+        has_retention: false,
         corrupt_check_time: None,
         compact_hash_check_time: Some(Duration::from_secs(60)),
         backend_batch_interval: None,

@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use quorate_types::Status;
+use tokio_util::sync::CancellationToken;
 
 /// A future for the next piece of a [`ReplyBody`].
 pub type PieceFuture<'a> = Pin<Box<dyn Future<Output = Option<Result<Bytes, Status>>> + Send + 'a>>;
@@ -65,6 +66,11 @@ pub trait ReplyBody: Send {
     /// Bytes that it holds in memory until it is sent, roughly. They count as waiting for the client.
     fn held(&self) -> usize {
         0
+    }
+
+    /// See [`Pace::revocable`](super::slow_readers::Pace::revocable).
+    fn revocation(&self) -> Option<CancellationToken> {
+        None
     }
 
     /// The next piece, or `None` after the last one. Called only when the client has room for more. Pieces should have

@@ -1,11 +1,12 @@
 //! Limits how slowly a client may read a response that is produced while it is read. Such a response keeps its revision
 //! readable, so compaction waits for it. A client that takes one piece every few minutes must not delay compaction for
-//! days.
+//! days. The member can also revoke the response, if it needs the space sooner.
 
 use std::time::Duration;
 
 use quorate_types::{Code, Status};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::Limits;
 
@@ -30,6 +31,7 @@ pub struct Pace {
     limits: PaceLimits,
     started: Instant,
     sent: u64,
+    revoked: Option<CancellationToken>,
 }
 
 impl Pace {
@@ -38,7 +40,14 @@ impl Pace {
             limits,
             started: Instant::now(),
             sent: 0,
+            revoked: None,
         }
+    }
+
+    /// Lets [`Pace::keep`] fail once the token is cancelled. Clients repeat the call then, so it must have changed nothing.
+    #[must_use]
+    pub fn revocable(self, revoked: Option<CancellationToken>) -> Self {
+        Self { revoked, ..self }
     }
 
     /// Counts bytes that the client has taken.
@@ -49,7 +58,15 @@ impl Pace {
     /// Runs one step of sending. Fails if the client takes too long for this step, or is too slow on average.
     pub async fn keep<T>(&self, step: impl Future<Output = T>) -> Result<T, Status> {
         let too_slow = |_| Status::new(Code::DeadlineExceeded, "the response was read too slowly");
-        tokio::time::timeout_at(self.until(), step).await.map_err(too_slow)
+        let step = tokio::time::timeout_at(self.until(), step);
+        let Some(revoked) = &self.revoked else {
+            return step.await.map_err(too_slow);
+        };
+        let text = "the member has ended this slow read, because writes need the space that it holds; try again";
+        let stepped = revoked.run_until_cancelled(step).await;
+        stepped
+            .ok_or_else(|| Status::new(Code::Unavailable, text))?
+            .map_err(too_slow)
     }
 
     fn until(&self) -> Instant {

@@ -229,6 +229,11 @@ async fn write(
             stream.send_reset(Reason::CANCEL);
             Code::DeadlineExceeded
         }
+        // Trailers can't follow half a message. Clients report this reason as `Unavailable`, and repeat the call.
+        Err(SendError::Revoked) => {
+            stream.send_reset(Reason::REFUSED_STREAM);
+            Code::Unavailable
+        }
         Err(SendError::Body(code)) => {
             stream.send_reset(Reason::INTERNAL_ERROR);
             code
@@ -264,6 +269,7 @@ fn send_at_once(
 enum SendError {
     Abandoned,
     Deadline,
+    Revoked,
     /// The body failed, or its length was not the announced one.
     Body(Code),
 }
@@ -281,11 +287,14 @@ async fn send_body(
 ) -> Result<(), SendError> {
     let total = body.len();
     let mut left = total;
-    let mut pace = Pace::new(conn.pace);
+    let mut pace = Pace::new(conn.pace).revocable(body.revocation());
     loop {
         let piece = send_piece(conn, stream, &mut *body, total, left);
         let after = pace.keep(piece).await;
-        let after = after.map_err(|too_slow| SendError::Body(too_slow.code))??;
+        let after = after.map_err(|ended| match ended.code {
+            Code::Unavailable => SendError::Revoked,
+            code => SendError::Body(code),
+        })??;
         pace.sent(left - after);
         left = after;
         if left == 0 {

@@ -282,7 +282,8 @@ impl Gateway {
             return Ok(json(text));
         }
         let held = call.ticket.charge_response(HELD_BYTES).await?;
-        let mut pace = self.0.rpc.pace();
+        let revocation = pieces.body.as_ref().and_then(|body| body.revocation());
+        let mut pace = self.0.rpc.pace().revocable(revocation);
         let produced = StreamedBody::spawn(async move |feed| {
             let _held = held;
             let mut writer = Writer::new(of, len);

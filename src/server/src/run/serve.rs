@@ -5,7 +5,7 @@ use super::stop_signals::{Events, StopReason};
 use super::{place_record, stop_wait, systemd, watch_hub};
 use crate::integrity::{periodic_check, quarantine};
 use crate::member::Member;
-use crate::{access, auto_compaction, defragment, quota};
+use crate::{access, auto_compaction, defragment, quota, reclaim};
 use quorate_config::{COMPACT_HASH_CHECK, Config};
 use signal_hook::consts::SIGTERM;
 use std::sync::Arc;
@@ -42,10 +42,9 @@ pub(super) async fn serve(
     tasks.spawn(crate::tenants::shares::keep_room(member.clone()));
     tasks.spawn(crate::warnings::run(member.clone(), config.clone()));
     tasks.spawn(crate::fence::announce(member.clone()));
-    tasks.spawn(defragment::below_quota(member.clone()));
-    if config.auto_disarm_nospace {
-        tasks.spawn(quota::auto_disarm(member.clone()));
-    }
+    tasks.spawn(reclaim::run(member.clone()));
+    tasks.spawn(defragment::when_needed(member.clone()));
+    tasks.spawn(quota::disarm(member.clone(), config.auto_disarm_nospace));
     let hash_check = config
         .compact_hash_check_time
         .filter(|_| config.gates.is_on(COMPACT_HASH_CHECK));

@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::Merged;
 use super::shares::{Room, Space};
 use crate::member::Member;
+use crate::reclaim::Demand;
 
 const SLOTS: usize = 256;
 const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -125,7 +126,7 @@ impl Member {
                 }
                 Err(Obstacle::Full(..)) => {
                     turn = None;
-                    self.wait_for_room().await?;
+                    self.wait_for_room(command).await?;
                     has_caught_up = true;
                 }
                 Err(Obstacle::PendingWrites(_)) if began.elapsed() > self.limits.request_timeout => {
@@ -140,8 +141,19 @@ impl Member {
     }
 
     /// The client may just have made room through another member, or with a compaction that is still running.
-    async fn wait_for_room(&self) -> Result<(), Status> {
+    async fn wait_for_room(&self, command: &Command) -> Result<(), Status> {
         self.linearize().await?;
+        let demand = Demand {
+            file_bytes: command.encoded_len() as u64,
+            memory_bytes: 0,
+        };
+        let fits = || {
+            !matches!(
+                self.reserve_share(&self.merged_limits(), command, true),
+                Err(Obstacle::Full(..))
+            )
+        };
+        self.make_room(demand, fits).await;
         // Only then, because each such wait makes the backend commit.
         if self.store.is_compacting() {
             let _ = timeout(GRACE, self.wait_for_compaction(self.store.compacted())).await;

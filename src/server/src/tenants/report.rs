@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use quorate_room::usage::{Resource, Usage};
 use quorate_runtime::metrics::{Kind, Page, labels};
 use quorate_store::tables::auth::permissions::Permissions;
 use quorate_store::tables::limits::Quota;
@@ -13,6 +14,7 @@ use quorate_types::proto::inspectpb::{Limit, LimitsResponse, PrefixQuota, UserQu
 use super::Identity;
 use super::shares::{SHARE_OF_FREE, Space};
 use crate::member::Member;
+use crate::reclaim::Demand;
 
 /// `viewer` is `None` for a caller that may see everything.
 pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota> {
@@ -48,6 +50,24 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
         .values()
         .filter(|quota| may_see(viewer, &quota.prefix));
     visible.map(report).collect()
+}
+
+impl Member {
+    /// What the prefixes with a quota use of their shares of the file and of the memory.
+    pub fn prefix_usages(&self, demand: Demand) -> impl Iterator<Item = Usage> {
+        let usages = quotas(self, None).into_iter().flat_map(move |quota| {
+            let history = self.store.history_size_below(&quota.prefix);
+            let file = (quota.history_bytes + demand.file_bytes, quota.history_quota_bytes);
+            let memory = (quota.memory_bytes + demand.memory_bytes, quota.memory_quota_bytes);
+            [(file, history.file_bytes), (memory, history.memory_bytes)].map(|((used, limit), history)| Usage {
+                resource: Resource::Prefix,
+                limit,
+                used,
+                history,
+            })
+        });
+        usages.filter(|usage| usage.limit > 0)
+    }
 }
 
 /// A share shrinks as its prefix grows. This is where the two meet.

@@ -302,10 +302,7 @@ impl<'s> Step<'s> {
                 Ok(Reply::Done)
             }
             Command::AlarmSet(set) => {
-                let alarm = self
-                    .tables
-                    .alarms
-                    .set(set.member_id, set.alarm, set.active, &mut self.system);
+                let alarm = self.tables.alarms.set(set, &mut self.system);
                 let is_fenced = self.tables.alarms.has_fence();
                 self.shared.is_fenced.store(is_fenced, Ordering::Release);
                 Ok(Reply::Alarm(alarm))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use redb::Database;
 
-use super::change::Cost;
+use super::change::{Cost, REMOVAL_BYTES_MAX};
 use super::database::{self, CommitMetadata};
 use super::defragment::{DefragmentCopy, Handover};
 use super::error::Error;
@@ -176,7 +176,9 @@ impl Committer {
     fn take(&self, control: &mut Control) -> Vec<Queued> {
         let factor = if self.was_slow { SLOW_COMMIT_FACTOR } else { 1 };
         let share_max = self.options.full_commit(control).saturating_mul(factor);
+        let written_max = self.shared.volume().commit_bytes_max();
         let mut share = 0;
+        let mut written = 0;
         let mut count = 0;
         for change in control
             .queue
@@ -187,10 +189,16 @@ impl Committer {
             if count > 0 && planted!(AppliedOutsideCommit) {
                 break;
             }
-            if count > 0 && share > share_max {
+            // The share guesses which removals rewrite a leaf. The disk must hold the commit if all of them do.
+            written += (change.cost.added + change.removed.len() * REMOVAL_BYTES_MAX) as u64;
+            if count > 0 && (share > share_max || written > written_max) {
                 break;
             }
             count += 1;
+        }
+        if written > written_max {
+            // The rest was due too.
+            control.flush_to = control.pushed;
         }
         let batch = control.queue.drain(..count).collect();
         // The time at which the remaining changes arrived is not known. They start a new interval.
@@ -319,16 +327,15 @@ impl Committer {
     }
 
     fn look_for_space(&self) {
-        if self.shared.is_full() {
-            self.shared.disk.load().replenish();
-        }
-        // A copy only borrows the room: it ends as soon as a write needs the reserve.
+        // A copy only borrows its room: it ends as soon as a write needs the reserve.
         if self.shared.control.lock().touched.is_some() {
             return;
         }
-        let room = self.room_beyond_reserve();
-        let available = || self.shared.disk.load().disk().available();
-        let lacks_room = room > 0 && available().is_some_and(|available| available < room);
+        if self.shared.is_full() {
+            self.shared.disk.load().replenish();
+        }
+        self.shared.measure_volume();
+        let lacks_room = self.shared.available.load(Ordering::Relaxed) < self.room_beyond_reserve();
         self.shared.lacks_room.store(lacks_room, Ordering::Relaxed);
     }
 

@@ -7,9 +7,8 @@
 //! redb takes any error of its storage as final and serves nothing afterwards. A full disk must not end that way, so
 //! [`WaitingDisk`] stands between. It keeps a *reserve* of allocated blocks beside the file. When a write finds no
 //! space, it releases a piece of the reserve and retries. When the reserve is used up, it blocks the write until there
-//! is space. Only the backend thread writes, so only that thread waits; Views read on. While the reserve is not
-//! complete, the backend counts as full and the store refuses writes that make it grow. So deletes and compaction can
-//! use the rest of the reserve. A store with many keys also keeps free space for their tombstones, see
+//! is space. Only the backend thread writes, so only that thread waits; Views read on. [`quorate_room::volume`]
+//! says who may use the reserve. A store with many keys also keeps free space for their tombstones, see
 //! [`Backend::keep_room_for`](super::Backend::keep_room_for). A failed sync is never retried: the error is returned and is final.
 //!
 //! While a new file is being filled, [`DirectWriter`] stands between WaitingDisk and Disk. It turns many small writes
@@ -86,6 +85,8 @@ pub trait Location: std::fmt::Debug + Send + Sync + 'static {
 pub(super) struct Space {
     full: AtomicBool,
     stalled: AtomicBool,
+    /// Held while the reserve changes its size, because the log and a defragmentation draw on it too.
+    resizing: Mutex<()>,
     observer: OnceLock<Arc<dyn Observer>>,
     is_stopping: Mutex<bool>,
     stopped: Condvar,
@@ -166,18 +167,31 @@ impl WaitingDisk {
 
     /// Restores the full reserve if the disk has space for it.
     pub fn replenish(&self) {
+        let _alone = self.space.resizing.lock();
         let whole = self.disk.reserved() >= self.reserve_bytes || self.disk.reserve(self.reserve_bytes).is_ok();
         self.space.full.store(!whole, Ordering::Release);
+    }
+
+    /// Gives at least `bytes` of the reserve back to the volume, or all that is left. False if nothing was left.
+    pub fn release(&self, bytes: u64) -> io::Result<bool> {
+        let _alone = self.space.resizing.lock();
+        self.space.full.store(true, Ordering::Release);
+        let reserved = self.disk.reserved();
+        if reserved > 0 {
+            self.disk.reserve(reserved.saturating_sub(bytes.max(RELEASE_BYTES)))?;
+        }
+        Ok(reserved > 0)
+    }
+
+    pub fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes
     }
 
     fn with_space(&self, bytes: u64, mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         loop {
             match attempt() {
                 Err(error) if is_no_space(&error) => {
-                    self.space.full.store(true, Ordering::Release);
-                    let reserved = self.disk.reserved();
-                    if reserved > 0 {
-                        self.disk.reserve(reserved.saturating_sub(bytes.max(RELEASE_BYTES)))?;
+                    if self.release(bytes)? {
                         continue;
                     }
                     let was_stalled = self.space.stalled.swap(true, Ordering::AcqRel);

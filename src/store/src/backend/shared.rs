@@ -9,6 +9,7 @@ use std::time::Instant;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use quorate_room::volume::Volume;
 
 use super::applied_batches::AppliedBatches;
 use super::change::{Applied, Cost, RowId, SystemTable, SystemWrite};
@@ -16,6 +17,7 @@ use super::defragment::{Handover, Touched};
 use super::disk::WaitingDisk;
 use super::error::Error;
 use super::pending::{Chunk, Pending};
+use super::size;
 use super::snapshot_export::Image;
 use super::synced_log::SyncedLog;
 use super::view::Published;
@@ -64,6 +66,8 @@ pub(super) struct Shared {
     /// See [`super::Backend::keep_room_for`].
     pub room_bytes: AtomicU64,
     pub lacks_room: AtomicBool,
+    /// The free space of the volume after the last commit; `u64::MAX` if it is not known.
+    pub available: AtomicU64,
     /// Bytes by which the file will grow when everything queued is committed. Atomic, because every write request reads
     /// it and must not wait for the lock.
     pub queued: AtomicU64,
@@ -154,6 +158,24 @@ impl Shared {
     /// True while the disk has no space for the whole reserve.
     pub fn is_full(&self) -> bool {
         self.disk.load().space().is_full()
+    }
+
+    /// Asks the file system for its free space, which [`Shared::volume`] then reports.
+    pub fn measure_volume(&self) {
+        let available = self.disk.load().disk().available();
+        self.available.store(available.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub fn volume(&self) -> Volume {
+        let disk = self.disk.load();
+        let file = self.current.load().as_ref().map_or(0, |published| published.allocated);
+        Volume {
+            file,
+            in_use: (size::EMPTY + self.in_use.load(Ordering::Relaxed)).min(file),
+            available: Some(self.available.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX),
+            reserved: disk.disk().reserved(),
+            reserve: disk.reserve_bytes(),
+        }
     }
 
     /// Bytes that the file will need when everything queued is committed.

@@ -42,8 +42,8 @@ pub struct Index {
     /// Each leaf by a lower bound of its keys. The first leaf's bound is the empty key.
     leaves: BTreeMap<Box<[u8]>, Leaf>,
     keys: usize,
-    /// The number of the live keys, and their bytes.
-    live: Tombstones,
+    /// What all keys take.
+    total: Tally,
     /// See [`Index::heap_bytes`].
     bytes: usize,
     /// See [`Index::tally`].
@@ -56,7 +56,7 @@ impl Default for Index {
         Self {
             leaves: BTreeMap::from([(Box::default(), Leaf::default())]),
             keys: 0,
-            live: Tombstones::default(),
+            total: Tally::default(),
             bytes: slot_bytes(b""),
             tracked: PrefixMap::default(),
             tombstones: Tombstones::default(),
@@ -67,12 +67,16 @@ impl Default for Index {
 impl Index {
     /// Keys that exist at the newest revision.
     pub fn live_keys(&self) -> usize {
-        self.live.count as usize
+        self.total.keys as usize
     }
 
     /// Those that the deletion of all keys would add.
     pub fn all_tombstones(&self) -> Tombstones {
-        self.live
+        self.total.tombstones
+    }
+
+    pub fn total(&self) -> Tally {
+        self.total
     }
 
     /// Keys that have any version, deleted keys included.
@@ -157,7 +161,7 @@ impl Index {
             None => self.insert(key, version),
         }
         count_change(
-            &mut self.live,
+            &mut self.total,
             &mut self.tracked,
             &mut self.tombstones,
             key,
@@ -192,7 +196,7 @@ impl Index {
             let inserted = Inserted::new(leaf, leaf.len(), key, version);
             self.account(inserted);
             return count_change(
-                &mut self.live,
+                &mut self.total,
                 &mut self.tracked,
                 &mut self.tombstones,
                 key,
@@ -208,7 +212,7 @@ impl Index {
             None => self.insert(key, version),
         }
         count_change(
-            &mut self.live,
+            &mut self.total,
             &mut self.tracked,
             &mut self.tombstones,
             key,
@@ -242,7 +246,7 @@ impl Index {
                 };
                 self.bytes += leaf.record_mut(at).push(Version::tombstone(*id));
                 count_change(
-                    &mut self.live,
+                    &mut self.total,
                     &mut self.tracked,
                     &mut self.tombstones,
                     leaf.key(at),
@@ -394,6 +398,7 @@ impl Index {
                 let end = record.compact(floor, full - first, removed, &mut value_bytes);
                 if removed.len() > first {
                     let freed = Tally::of_history(key.len(), (removed.len() - first) as u64, value_bytes);
+                    self.total -= freed;
                     self.tracked.update_matching(key, |tally| *tally -= freed);
                 }
                 removed_keys += usize::from(end == Compacted::Removed);
@@ -486,7 +491,7 @@ impl Inserted {
 }
 
 fn count_change(
-    live: &mut Tombstones,
+    total: &mut Tally,
     tracked: &mut PrefixMap<Tally>,
     tombstones: &mut Tombstones,
     key: &[u8],
@@ -498,14 +503,11 @@ fn count_change(
         tally.add_version(key.len(), old, new);
         is_tracked = true;
     });
-    let count = |total: &mut Tombstones| match (old, new) {
-        (None, Some(_)) => *total += Tombstones::of_key(key.len()),
-        (Some(_), None) => *total -= Tombstones::of_key(key.len()),
+    total.add_version(key.len(), old, new);
+    match (old, new) {
+        (None, Some(_)) if is_tracked => *tombstones += Tombstones::of_key(key.len()),
+        (Some(_), None) if is_tracked => *tombstones -= Tombstones::of_key(key.len()),
         _ => {}
-    };
-    count(live);
-    if is_tracked {
-        count(tombstones);
     }
 }
 

@@ -28,6 +28,8 @@ pub struct Tally {
     /// The space that older versions and deletions take in the file.
     pub history_bytes: u64,
     pub memory_bytes: u64,
+    /// The part of `memory_bytes` that older versions and deletions take.
+    pub history_memory_bytes: u64,
 }
 
 /// The tombstones that the deletion of some live v3 keys would add.
@@ -80,18 +82,21 @@ impl Tally {
             tombstones,
             history_bytes: 0,
             memory_bytes: VERSION_BYTES + key_len + attachment,
+            history_memory_bytes: 0,
         }
     }
 
     pub(super) fn of_history(key_len: usize, versions: u64, value_bytes: u64) -> Self {
         let key_len = key_len as u64;
+        // A deleted key stays in the index, with at least two versions.
+        let memory_bytes = versions * (VERSION_BYTES + key_len / 2);
         Self {
             keys: 0,
             bytes: 0,
             tombstones: Tombstones::default(),
             history_bytes: versions * (VERSION_BYTES + key_len) + value_bytes,
-            // A deleted key stays in the index, with at least two versions.
-            memory_bytes: versions * (VERSION_BYTES + key_len / 2),
+            memory_bytes,
+            history_memory_bytes: memory_bytes,
         }
     }
 
@@ -116,6 +121,7 @@ impl std::ops::AddAssign for Tally {
         self.bytes += other.bytes;
         self.history_bytes += other.history_bytes;
         self.memory_bytes += other.memory_bytes;
+        self.history_memory_bytes += other.history_memory_bytes;
     }
 }
 
@@ -126,6 +132,7 @@ impl std::ops::SubAssign for Tally {
         self.bytes -= other.bytes;
         self.history_bytes -= other.history_bytes;
         self.memory_bytes -= other.memory_bytes;
+        self.history_memory_bytes -= other.history_memory_bytes;
     }
 }
 

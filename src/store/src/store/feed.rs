@@ -95,6 +95,16 @@ impl Store {
 }
 
 impl Feed {
+    /// The revision that a compaction must leave readable until the next [`Feed::read`] has ended.
+    pub fn pinned_revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// Whether the next [`Feed::read`] reads a whole commit.
+    pub fn needs_image(&self) -> bool {
+        self.start.is_some()
+    }
+
     pub fn has_changes(&self) -> bool {
         self.start.is_some() || self.journal.lock().changed_ms.is_some()
     }

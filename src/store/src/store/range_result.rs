@@ -84,6 +84,11 @@ impl RangeResult {
         self.encoded_len
     }
 
+    /// The revision that a compaction must leave readable while this exists.
+    pub fn pinned_revision(&self) -> Option<i64> {
+        matches!(self.hold, Hold::Pin { .. }).then_some(self.scan.at)
+    }
+
     /// Pairs not handed out yet.
     pub fn pairs_left(&self) -> usize {
         self.left

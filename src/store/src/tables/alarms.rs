@@ -1,17 +1,21 @@
 //! Alarms that members have raised.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_types::fence::is_fence;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
+use quorate_types::proto::quorate::AlarmSet;
 
 use crate::backend::{SystemTable, SystemWrite};
 
+/// The record of an alarm that a member has raised by itself. That of any other is empty.
+const AUTOMATIC: &[u8] = &[1];
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alarms {
-    /// (member, kind)
-    raised: BTreeSet<(u64, i32)>,
+    /// Whether each alarm is automatic, by (member, kind).
+    raised: BTreeMap<(u64, i32), bool>,
 }
 
 impl Alarms {
@@ -21,11 +25,15 @@ impl Alarms {
             member_id: *member_id,
             alarm: *alarm,
         };
-        self.raised.iter().map(alarm).collect()
+        self.raised.keys().map(alarm).collect()
     }
 
     pub fn any(&self, kind: AlarmType) -> bool {
-        self.raised.iter().any(|(_, raised)| *raised == kind as i32)
+        self.raised.keys().any(|(_, raised)| *raised == kind as i32)
+    }
+
+    pub fn is_automatic(&self, alarm: &AlarmMember) -> bool {
+        self.raised.get(&(alarm.member_id, alarm.alarm)) == Some(&true)
     }
 
     pub fn has_fence(&self) -> bool {
@@ -34,38 +42,42 @@ impl Alarms {
 
     /// Raises or clears an alarm. Returns the alarm if it is raised now or was cleared by this call. Returns `None` if
     /// there was nothing to clear, and for unknown kinds.
-    pub fn set(
-        &mut self,
-        member_id: u64,
-        kind: i32,
-        active: bool,
-        system: &mut Vec<SystemWrite>,
-    ) -> Option<AlarmMember> {
+    pub fn set(&mut self, set: AlarmSet, system: &mut Vec<SystemWrite>) -> Option<AlarmMember> {
+        let AlarmSet {
+            member_id,
+            alarm: kind,
+            active,
+            is_automatic,
+        } = set;
         match AlarmType::try_from(kind) {
             Ok(AlarmType::Nospace | AlarmType::Corrupt) => {}
             Ok(AlarmType::None) | Err(_) => return None,
         }
         let alarm = (member_id, kind);
+        // Once a client has asked for the alarm, it stays the client's.
+        let is_automatic = is_automatic && self.raised.get(&alarm) != Some(&false);
         let changed = if active {
-            self.raised.insert(alarm)
+            self.raised.insert(alarm, is_automatic) != Some(is_automatic)
         } else {
-            self.raised.remove(&alarm)
+            self.raised.remove(&alarm).is_some()
         };
         if changed {
             let name = [&member_id.to_be_bytes()[..], &kind.to_be_bytes()].concat();
-            system.push((SystemTable::Alarm, name.into(), active.then(|| Bytes::new().into())));
+            let record = Bytes::from_static(if is_automatic { AUTOMATIC } else { &[] });
+            system.push((SystemTable::Alarm, name.into(), active.then(|| record.into())));
         }
         (active || changed).then_some(AlarmMember { member_id, alarm: kind })
     }
 
     /// Restores a stored record. Returns false if it can't be decoded.
-    pub fn restore(&mut self, name: &[u8]) -> bool {
+    pub fn restore(&mut self, name: &[u8], record: &[u8]) -> bool {
         let Some((member_id, rest)) = name.split_first_chunk() else {
             return false;
         };
         let Ok(kind) = rest.try_into().map(i32::from_be_bytes) else {
             return false;
         };
-        self.raised.insert((u64::from_be_bytes(*member_id), kind))
+        let alarm = (u64::from_be_bytes(*member_id), kind);
+        self.raised.insert(alarm, record == AUTOMATIC).is_none()
     }
 }

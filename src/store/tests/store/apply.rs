@@ -61,6 +61,7 @@ fn every_kind() -> Vec<Command> {
             member_id: 7,
             alarm: 1,
             active: true,
+            is_automatic: false,
         }),
         auth(Change::UserAdd(wire::AuthUserAdd {
             name: "root".into(),
@@ -237,6 +238,7 @@ fn apply_accepts_any_decodable_command() {
             member_id: 1,
             alarm: 99,
             active: true,
+            is_automatic: false,
         }),
     ];
     for command in commands {
@@ -294,6 +296,7 @@ fn alarms_forbid_what_makes_things_worse() {
             member_id: 1,
             alarm,
             active,
+            is_automatic: false,
         })
     };
     let mut node = Node::new();

@@ -458,6 +458,10 @@ impl ReplyBody for TimedBody {
         self.body.held()
     }
 
+    fn revocation(&self) -> Option<tokio_util::sync::CancellationToken> {
+        self.body.revocation()
+    }
+
     fn next(&mut self) -> PieceFuture<'_> {
         Box::pin(async {
             self.record.lap(Step::Send);

@@ -125,6 +125,7 @@ fn run_cases(protocol: Protocol) {
         .flag("--election-timeout=3000")
         .flag("--memory-limit=40MiB")
         .flag("--quota-backend-bytes=67108864")
+        .flag(support::KEEP_HISTORY)
         .start();
     cluster.wait_leader();
     add_users(&cluster[0]);

@@ -85,7 +85,12 @@ fn a_prefix_that_is_filled_halved_and_deleted_leaves_room_to_the_others() {
         ("--quota-backend-bytes=24Mi", 1000, 0),
         ("--memory-limit=40MiB", 10, 0),
     ] {
-        let test = start_with(|config| config.flag(flag).flag("--prefix-quotas=/a/=20M,/b/=1M"));
+        let test = start_with(|config| {
+            config
+                .flag(flag)
+                .flag("--prefix-quotas=/a/=20M,/b/=1M")
+                .flag(support::KEEP_HISTORY)
+        });
         let gateway = Gateway::of(&test.node);
         let is_written = |folder: usize, value_bytes| {
             let puts = (0..128).map(|key| put_op(&format!("/a/{folder}/{key:0key_bytes$}"), value_bytes));
@@ -117,7 +122,11 @@ fn a_prefix_that_is_filled_halved_and_deleted_leaves_room_to_the_others() {
 
 #[test]
 fn a_tenant_keeps_room_that_its_neighbour_cannot_take() {
-    let flags = ["--quota-backend-bytes=64Mi", "--prefix-quotas=/busy/=1Mi,/calm/=20Mi"];
+    let flags = [
+        "--quota-backend-bytes=64Mi",
+        "--prefix-quotas=/busy/=1Mi,/calm/=20Mi",
+        support::KEEP_HISTORY,
+    ];
     let test = start_with(|config| flags.iter().fold(config, |config, flag| config.flag(flag)));
     let rpc = test.node.rpc();
     let put = |key: &'static str, bytes| {

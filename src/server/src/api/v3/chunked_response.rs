@@ -5,14 +5,16 @@ use super::mismatched;
 use super::range_pieces::{PieceSize, RangePieces};
 use crate::member::Member;
 use crate::readers::Readers;
+use crate::reclaim::long_reads::LongRead;
 use bytes::{Bytes, BytesMut};
 use quorate_edge::rpc::{PieceFuture, Reply, ReplyBody};
-use quorate_runtime::memory_budget::{Budget, Reserved};
+use quorate_runtime::memory_budget::Reserved;
 use quorate_store::RangeResult;
 use quorate_types::Status;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Responses up to this size are assembled at once; larger ones are sent in pieces. The limit leaves 1024 bytes for
@@ -43,6 +45,7 @@ pub struct ChunkedResponse {
     held: Option<Reserved>,
     /// The task that holds the memory of a large piece.
     piece_memory: Option<AbortOnDropHandle<()>>,
+    read: Option<LongRead>,
 }
 
 enum Part {
@@ -60,6 +63,7 @@ impl ChunkedResponse {
             readers: member.readers.clone(),
             held,
             piece_memory: None,
+            read: None,
         }
     }
 
@@ -81,18 +85,23 @@ impl ChunkedResponse {
     }
 
     /// Returns a small message whole, and a large one as a body that is produced as the client takes it.
-    pub async fn reply(mut self, memory: &Budget) -> Result<Reply, Status> {
+    pub async fn reply(mut self, member: &Member) -> Result<Reply, Status> {
         if self.len > WHOLE_BYTES {
             // The first piece stands for all, because a body that has begun can no longer end with a clear refusal.
             let piece_bytes = self.first_piece_len();
             if piece_bytes > UNRESERVED_BYTES_MAX {
-                let reserved = memory.reserve(piece_bytes.min(RESERVED_BYTES_MAX)).await?;
+                let reserved = member.memory.reserve(piece_bytes.min(RESERVED_BYTES_MAX)).await?;
                 let holding = tokio::spawn(async move {
                     tokio::time::sleep(RESERVED_TIME_MAX).await;
                     drop(reserved);
                 });
                 self.piece_memory = Some(AbortOnDropHandle::new(holding));
             }
+            let pinned = self.parts.iter().filter_map(|part| match part {
+                Part::Bytes(_) => None,
+                Part::Pairs(pairs, _) => pairs.result.pinned_revision(),
+            });
+            self.read = Some(member.reclaimer.reads.begin(pinned.min(), None));
             return Ok(Reply::Body(Box::new(self)));
         }
         let mut message = BytesMut::with_capacity(self.len);
@@ -147,6 +156,10 @@ impl ReplyBody for ChunkedResponse {
             Part::Pairs(pairs, _) => pairs.result.memory(),
         };
         self.parts.iter().map(held).sum()
+    }
+
+    fn revocation(&self) -> Option<CancellationToken> {
+        self.read.as_ref()?.revocation()
     }
 
     fn next(&mut self) -> PieceFuture<'_> {

@@ -39,7 +39,7 @@ pub async fn range(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
     let (result, held) = selected?;
     let mut parts = ChunkedResponse::new(member, held);
     push_range(&mut parts, result, |result| member.header(result.revision));
-    parts.reply(&member.memory).await
+    parts.reply(member).await
 }
 
 /// Runs a range read, behind a read barrier unless it is serializable.
@@ -190,7 +190,7 @@ pub async fn read_only_txn(
     for range in result.ranges {
         push_response_op(&mut parts, range);
     }
-    parts.reply(&member.memory).await
+    parts.reply(member).await
 }
 
 /// Reads a few pairs of each range, all at one revision.
@@ -296,8 +296,9 @@ pub async fn stream(
         bytes_max,
         ahead_bytes_max: bytes_max,
     };
+    let read = member.reclaimer.reads.begin(result.pinned_revision(), None);
     let mut pieces = RangePieces::new(result);
-    let mut pace = outgoing.pace();
+    let mut pace = outgoing.pace().revocable(read.revocation());
     loop {
         // Read a piece only when the client has room for some of it.
         let sending = record::sending(0);

@@ -124,9 +124,7 @@ async fn check_room(member: &Arc<Member>, part: &ChangesPart) -> Result<(), Stat
     if !part.is_base || !has_old_values {
         return member.check_quota(cost).await;
     }
-    if member.store.is_full() || member.node.is_log_full() {
-        return Err(crate::quota::disk_full());
-    }
+    member.wait_for_disk_space().await?;
     let quota = member.limits.quota_bytes.filter(|_| part.growth_bytes > 0);
     let fits = |used: u64| quota.is_none_or(|quota| used.saturating_add(cost) / 2 < quota);
     let deadline = Instant::now() + member.limits.request_timeout;
@@ -214,7 +212,16 @@ pub async fn follow(
             } else {
                 standby::following(&member.store).map(|standby| standby.time_ms)
             };
-            feed = send_changes(feed, time_ms, source_time_ms, &mut outgoing, stall_timeout, check).await?;
+            feed = send_changes(
+                member,
+                feed,
+                time_ms,
+                source_time_ms,
+                &mut outgoing,
+                stall_timeout,
+                check,
+            )
+            .await?;
             stall_timeout = STALL_TIMEOUT;
             // Only now, so that a backup gets the last writes.
             may_continue?;
@@ -225,6 +232,7 @@ pub async fn follow(
 
 /// Sends what the feed has, up to its next checkpoint. A standby has all writes only up to `source_time_ms`.
 async fn send_changes(
+    member: &Member,
     mut feed: Feed,
     time_ms: i64,
     source_time_ms: Option<i64>,
@@ -232,6 +240,9 @@ async fn send_changes(
     stall_timeout: Duration,
     check: impl Fn() -> Result<(), Status>,
 ) -> Result<Feed, Status> {
+    // Each checkpoint is a read of its own, so a client that keeps up never has an old one.
+    let file_bytes = feed.needs_image().then(|| member.store.volume().file);
+    let read = member.reclaimer.reads.begin(Some(feed.pinned_revision()), file_bytes);
     let (sender, mut responses) = mpsc::channel(1);
     let reading = tokio::task::spawn_blocking(move || {
         let read = feed.read(time_ms, &mut |mut response| {
@@ -250,7 +261,7 @@ async fn send_changes(
         read.map(|()| feed)
     });
     let too_slow = || Status::new(Code::Unavailable, "the change stream was read too slowly");
-    let mut pace = outgoing.pace();
+    let mut pace = outgoing.pace().revocable(read.revocation());
     while let Some(response) = responses.recv().await {
         check()?;
         let len = response.len();

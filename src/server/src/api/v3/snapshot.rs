@@ -50,6 +50,7 @@ pub async fn send(
     hanging_disks::await_disk(&member.node).await?;
     let _held = member.memory.reserve(HELD_BYTES).await?;
     let begun = Instant::now();
+    let read = member.reclaimer.reads.begin(None, Some(member.store.volume().file));
     let (parts, mut written) = mpsc::channel(PIECES_WAITING);
     let source = member.clone();
     let writing = tokio::task::spawn_blocking(move || {
@@ -61,7 +62,7 @@ pub async fn send(
     });
     let mut remaining = 0;
     let mut sum = Context::new(&SHA256);
-    let mut pace = outgoing.pace();
+    let mut pace = outgoing.pace().revocable(read.revocation());
     while let Some(part) = written.recv().await {
         let piece = match part {
             Part::Size(size) => {

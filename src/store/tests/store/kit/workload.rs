@@ -270,6 +270,7 @@ impl Workload {
                 member_id,
                 alarm,
                 active,
+                is_automatic: false,
             };
             self.apply(applier, Command::AlarmSet(set));
         }

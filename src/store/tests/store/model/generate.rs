@@ -285,6 +285,7 @@ fn command() -> impl Strategy<Value = Command> {
             member_id,
             alarm,
             active,
+            is_automatic: false,
         })
     });
     prop_oneof![

@@ -1,0 +1,54 @@
+//! What the store takes of its volume, and how much of that a compaction would free.
+
+use std::sync::Arc;
+
+use quorate_room::volume::Volume;
+
+use super::Store;
+
+/// Estimates of what old revisions and deletions take, including those that a compaction has yet to remove.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HistorySize {
+    pub file_bytes: u64,
+    pub memory_bytes: u64,
+}
+
+impl Store {
+    /// As of the last commit.
+    pub fn volume(&self) -> Volume {
+        self.root.current.load().backend.volume()
+    }
+
+    pub fn history_size(&self) -> HistorySize {
+        let shared = self.root.current.load();
+        let total = shared.mvcc.read().index.total();
+        // The index knows only the lengths before compression, so it gives the history's share of the file.
+        let plain = u128::from(total.history_bytes);
+        let live = u128::from(total.bytes + total.keys * crate::mvcc::tally::VERSION_BYTES);
+        let share = u128::from(self.quota_used_bytes()) * plain / (plain + live).max(1);
+        HistorySize {
+            // The file also has v2 keys and leases, and a row takes at most twice its length.
+            file_bytes: share.min(2 * plain) as u64,
+            memory_bytes: total.history_memory_bytes.min(shared.footprint.get().index as u64),
+        }
+    }
+
+    /// Like [`Store::history_size`], before compression, for a prefix that [`Store::tally`] counts.
+    pub fn history_size_below(&self, prefix: &[u8]) -> HistorySize {
+        let tally = self.root.current.load().mvcc.read().index.tally(prefix);
+        tally.map_or_default(|tally| HistorySize {
+            file_bytes: tally.history_bytes,
+            memory_bytes: tally.history_memory_bytes,
+        })
+    }
+
+    /// A function that gives so many bytes of the reserve back to the volume, and returns false if none is left. It does not
+    /// keep the store open.
+    pub fn reserve_lender(&self) -> impl Fn(u64) -> bool + Send + Sync + use<> {
+        let root = Arc::downgrade(&self.root);
+        move |bytes| {
+            let root = root.upgrade();
+            root.is_some_and(|root| root.current.load().backend.release_reserve(bytes))
+        }
+    }
+}

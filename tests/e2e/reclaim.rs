@@ -1,0 +1,184 @@
+//! A member reclaims what it can before it refuses a write, and resumes by itself.
+
+mod volumes;
+
+use prost::Message;
+use quorate_kit::background::wait_for;
+use quorate_kit::cluster::LIMIT;
+use quorate_kit::raw::{Raw, Windows, finish, frame};
+use quorate_kit::wait::{until, until_async};
+use quorate_kit::{Cluster, Rpc};
+use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::proto::etcdserverpb::{
+    AlarmRequest, AlarmResponse, AlarmType, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RangeRequest,
+    RangeResponse, RequestOp, TxnRequest, TxnResponse,
+};
+
+use crate::support::{
+    DELETE, KEEP_HISTORY, RANGE, TXN, binary, get, metric, noise, prefix, put, put_at, start, start_with,
+};
+
+const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const SMALL_QUOTA: &str = "--quota-backend-bytes=8Mi";
+
+async fn is_readable_at(rpc: &Rpc, revision: i64) -> bool {
+    let request = RangeRequest {
+        revision,
+        ..prefix("none")
+    };
+    rpc.unary::<RangeResponse>(RANGE, &request).await.is_ok()
+}
+
+async fn alarms(rpc: &Rpc) -> usize {
+    let listed: AlarmResponse = rpc.unary(ALARM, &AlarmRequest::default()).await.unwrap();
+    listed.alarms.len()
+}
+
+async fn put_all(rpc: &Rpc, pairs: impl Iterator<Item = (String, String)>) {
+    let op = |(key, value)| RequestOp {
+        request: Some(Request::RequestPut(PutRequest::new(key, value, 0))),
+    };
+    let request = TxnRequest {
+        success: pairs.map(op).collect(),
+        ..TxnRequest::default()
+    };
+    rpc.unary::<TxnResponse>(TXN, &request).await.unwrap();
+}
+
+async fn delete_all(rpc: &Rpc, keys: &str) {
+    let RangeRequest { key, range_end, .. } = prefix(keys);
+    let request = DeleteRangeRequest {
+        key,
+        range_end,
+        prev_kv: false,
+    };
+    rpc.unary::<DeleteRangeResponse>(DELETE, &request).await.unwrap();
+}
+
+/// Adds keys below `live/` until one is refused.
+async fn fill(rpc: &Rpc, value_bytes: usize) {
+    for number in 0..2000 {
+        if let Err(refusal) = put(rpc, format!("live/{number}"), noise(value_bytes)).await {
+            return assert_eq!(refusal.message(), NO_SPACE);
+        }
+    }
+    panic!("no write was refused");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_revisions_give_way_at_the_quota_and_at_the_share_of_a_prefix() {
+    for flag in ["--prefix-quotas=/b/=1Mi", "--prefix-quotas=/a/=1Mi"] {
+        let own = start_with(|config| config.flag(SMALL_QUOTA).flag(flag));
+        let rpc = own.node.rpc();
+        let mut revision = 0;
+        for _ in 0..300 {
+            revision = put_at(&rpc, "/a/status", noise(100_000)).await;
+        }
+        assert!(!is_readable_at(&rpc, 2).await, "{flag}");
+        assert!(is_readable_at(&rpc, revision - 2).await, "{flag}");
+        let log = own.node.log();
+        assert!(log.contains("compacted old revisions to make room") && !log.contains("NOSPACE"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_revisions_give_way_at_the_memory_quota() {
+    let own = start_with(|config| config.flag("--memory-limit=40MiB"));
+    let rpc = own.node.rpc();
+    // Deleted keys stay in memory until a compaction. These take 40 MB in all.
+    for round in 0..40 {
+        let key = |number| format!("job/{round}/{number:010000}");
+        put_all(&rpc, (0..100).map(|number| (key(number), String::new()))).await;
+        delete_all(&rpc, "job/").await;
+    }
+    assert!(own.node.log().contains("memory quota"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_explicit_retention_keeps_its_revisions() {
+    for retention in [KEEP_HISTORY, "--auto-compaction-retention=1h"] {
+        let own = start_with(|config| config.flag(SMALL_QUOTA).flag(retention));
+        let rpc = own.node.rpc();
+        let mut writes = 0;
+        while put(&rpc, "status", noise(100_000)).await.is_ok() {
+            writes += 1;
+            assert!(writes < 100, "{retention}");
+        }
+        assert_eq!(alarms(&rpc).await, 1);
+        assert!(is_readable_at(&rpc, 2).await, "{retention}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_could_never_fit_stops_no_other() {
+    let own = start_with(|config| config.flag("--quota-backend-bytes=1Mi"));
+    let rpc = own.node.rpc();
+    let refusal = put(&rpc, "large", noise(1_200_000)).await.unwrap_err();
+    assert_eq!(refusal.message(), NO_SPACE);
+    put_at(&rpc, "small", "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_reader_loses_its_response_and_the_writes_go_on() {
+    let own = start_with(|config| config.flag(SMALL_QUOTA));
+    let rpc = own.node.rpc();
+    for key in 0..20 {
+        put_at(&rpc, format!("big/{key}"), noise(100_000)).await;
+    }
+    let windows = Windows {
+        stream: 20_000,
+        connection: 65_535,
+    };
+    let mut raw = Raw::connect(own.node.address(), windows).await.unwrap();
+    let list = frame(&prefix("big/").encode_to_vec());
+    let (response, _stream) = raw.start(RANGE, list, true).await.unwrap();
+    until("the read to begin", LIMIT, || {
+        (metric(&own.node, "etcd_mvcc_db_open_read_transactions") > 0.0).then_some(())
+    });
+    for _ in 0..200 {
+        put_at(&rpc, "other", noise(100_000)).await;
+    }
+    // gRPC clients report this reason as `Unavailable`, which they retry.
+    let ended = finish(response).await.err().unwrap();
+    assert_eq!(ended.reason(), Some(h2::Reason::REFUSED_STREAM));
+    assert!(!own.node.log().contains("NOSPACE"));
+}
+
+#[test]
+fn the_alarm_of_an_absent_member_stops_no_writes() {
+    let mut cluster = Cluster::of(&binary()).members(3).flag_of(2, SMALL_QUOTA).start();
+    cluster.wait_leader();
+    let [small, other] = [cluster[2].rpc(), cluster[0].rpc()];
+    let stopped = other.clone();
+    wait_for(async move {
+        fill(&small, 100_000).await;
+        assert_eq!(put(&stopped, "key", "1").await.unwrap_err().message(), NO_SPACE);
+    });
+    cluster[2].kill();
+    wait_for(async move {
+        until_async("a write", LIMIT, async || put(&other, "key", "1").await.ok()).await;
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_alarm_that_a_client_has_raised_ends_only_with_the_flag() {
+    let mut own = start();
+    let rpc = own.node.rpc();
+    let raise = AlarmRequest {
+        action: AlarmAction::Activate as i32,
+        member_id: get(&rpc, "none").await.unwrap().header.unwrap().member_id,
+        alarm: AlarmType::Nospace as i32,
+    };
+    rpc.unary::<AlarmResponse>(ALARM, &raise).await.unwrap();
+    // The member looks at its alarms twice a second.
+    tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+    assert_eq!(put(&rpc, "key", "1").await.unwrap_err().message(), NO_SPACE);
+
+    own.node.terminate();
+    own.node.config.extra.push("--auto-disarm-nospace".to_owned());
+    own.node.restart();
+    let rpc = own.node.rpc();
+    until_async("a write", LIMIT, async || put(&rpc, "key", "1").await.ok()).await;
+}
