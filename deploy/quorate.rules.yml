@@ -91,9 +91,11 @@ groups:
           summary: "{{ $labels.job }} has the alarm {{ $labels.alarm_type }}. With NOSPACE it refuses writes, with CORRUPT the data of a member differ."
           runbook_url: "docs/runbook.md#quoratealarm"
       - alert: QuorateSpaceLow
+        # The member does not warn of old revisions that it will compact by itself.
         expr: >-
           etcd_mvcc_db_total_size_in_use_in_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"}
           / etcd_server_quota_backend_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 0.85
+          unless ignoring (kind) quorate_warning{job=~"quorate.*",job!~"quorate-(backup|controller).*",kind="space"} == 0
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:
@@ -103,6 +105,7 @@ groups:
         expr: >-
           quorate_state_memory_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"}
           / quorate_state_memory_quota_bytes{job=~"quorate.*",job!~"quorate-(backup|controller).*"} > 0.85
+          unless ignoring (kind, part) quorate_warning{job=~"quorate.*",job!~"quorate-(backup|controller).*",kind="memory"} == 0
         for: 5m
         labels: { severity: warning, quorate_cluster: "{{ $labels.job }}" }
         annotations:

@@ -107,7 +107,6 @@ importOptions:
 leaderPriorities: []
 
 # Additional node flags, such as --quota-backend-bytes=8589934592.
-# Unless your clients compact, as kube-apiserver does, add --auto-compaction-retention=10m. Otherwise old revisions fill the store.
 extraArgs: []
 # Additions to the members' pods.
 extraEnv: []

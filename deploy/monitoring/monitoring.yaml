@@ -148,6 +148,8 @@ spec:
           }} of its quota. At 100 % all members refuse writes.'
       expr: etcd_mvcc_db_total_size_in_use_in_bytes{namespace="default",pod=~"kv-[0-9]+"}
         / etcd_server_quota_backend_bytes{namespace="default",pod=~"kv-[0-9]+"} > 0.85
+        unless ignoring (kind) quorate_warning{namespace="default",pod=~"kv-[0-9]+",kind="space"}
+        == 0
       for: 5m
       labels:
         quorate_cluster: kv
@@ -158,7 +160,8 @@ spec:
         summary: '{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage
           }} of its memory quota ({{ $labels.part }}). At 100 % it refuses writes.'
       expr: quorate_state_memory_bytes{namespace="default",pod=~"kv-[0-9]+"} / quorate_state_memory_quota_bytes{namespace="default",pod=~"kv-[0-9]+"}
-        > 0.85
+        > 0.85 unless ignoring (kind, part) quorate_warning{namespace="default",pod=~"kv-[0-9]+",kind="memory"}
+        == 0
       for: 5m
       labels:
         quorate_cluster: kv

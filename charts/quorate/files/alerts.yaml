@@ -92,9 +92,11 @@ groups:
           summary: "@NAME@ has the alarm {{ $labels.alarm_type }}. With NOSPACE it refuses writes, with CORRUPT the data of a member differ."
           runbook_url: "docs/runbook.md#quoratealarm"
       - alert: QuorateSpaceLow
+        # The member does not warn of old revisions that it will compact by itself.
         expr: >-
           etcd_mvcc_db_total_size_in_use_in_bytes{@MEMBERS@}
           / etcd_server_quota_backend_bytes{@MEMBERS@} > 0.85
+          unless ignoring (kind) quorate_warning{@MEMBERS@,kind="space"} == 0
         for: 5m
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
@@ -104,6 +106,7 @@ groups:
         expr: >-
           quorate_state_memory_bytes{@MEMBERS@}
           / quorate_state_memory_quota_bytes{@MEMBERS@} > 0.85
+          unless ignoring (kind, part) quorate_warning{@MEMBERS@,kind="memory"} == 0
         for: 5m
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
