@@ -14,7 +14,7 @@ use tonic::Code;
 
 use crate::mounts::{Tmpfs, fill_up};
 use crate::quoratectl;
-use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, noise, prefix, put, put_at};
+use crate::support::{COMPACT, DELETE, KEEP_HISTORY, TestDir, binary, config, get, noise, prefix, put, put_at};
 
 /// On a full disk the node refuses only writes that need space. When there is space again, it accepts writes by itself
 /// and still has all acknowledged data.
@@ -251,7 +251,7 @@ async fn delete_and_compact(rpc: &Rpc, keys: &str) {
 async fn the_copy_of_a_stopped_member_borrows_the_reserve() {
     requires!(Mounts);
     let dir = TestDir::new();
-    let config = Config::new(binary(), dir.path()).flag(LITTLE_MEMORY);
+    let config = Config::new(binary(), dir.path()).flag(LITTLE_MEMORY).flag(KEEP_HISTORY);
     let volume = config.data_dir();
     std::fs::create_dir(&volume).unwrap();
     let _small = Tmpfs::mount(&volume, 320);
@@ -293,7 +293,7 @@ fn members_that_have_filled_their_disks_are_replaced_in_turn() {
     let dirs = [TestDir::new(), TestDir::new(), TestDir::new()];
     let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), 320));
     let data_dir = |member: usize| dirs[member % 3].path().join("data");
-    let mut options = Cluster::of(&binary()).members(3).flag(LITTLE_MEMORY);
+    let mut options = Cluster::of(&binary()).members(3).flag(LITTLE_MEMORY).flag(KEEP_HISTORY);
     for member in 0..6 {
         options = options.flag_of(member, &format!("--data-dir={}", data_dir(member).display()));
     }

@@ -10,13 +10,14 @@ use quorate_kit::wait::{until, until_async};
 use quorate_kit::{Cluster, Rpc};
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, AlarmType, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RangeRequest,
-    RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    RangeResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 
 use crate::support::{
-    DELETE, KEEP_HISTORY, RANGE, TXN, binary, get, metric, noise, prefix, put, put_at, start, start_with,
+    DELETE, KEEP_HISTORY, RANGE, TXN, WATCH, binary, get, metric, noise, prefix, put, put_at, start, start_with,
 };
 
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
@@ -94,6 +95,30 @@ async fn old_revisions_give_way_at_the_memory_quota() {
         delete_all(&rpc, "job/").await;
     }
     assert!(own.node.log().contains("memory quota"));
+}
+
+/// Tombstones take as much room as these keys, and no write follows the one revision that has them all.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_deletion_of_long_keys_ends_the_alarm() {
+    let own = start_with(|config| config.flag("--quota-backend-bytes=2Mi"));
+    let rpc = own.node.rpc();
+    let key = |number: usize| format!("live/{number:020000}");
+    let mut keys = 0;
+    while put(&rpc, key(keys), "").await.is_ok() {
+        keys += 1;
+        assert!(keys < 200);
+    }
+    let create = WatchCreateRequest {
+        key: "after".into(),
+        ..WatchCreateRequest::default()
+    };
+    let request_union = Some(RequestUnion::CreateRequest(create));
+    let mut watch = rpc.bidi(WATCH, &WatchRequest { request_union }).await.unwrap();
+    assert!(watch.next::<WatchResponse>(LIMIT).await.unwrap().unwrap().created);
+    delete_all(&rpc, "live/").await;
+    until_async("a write", LIMIT, async || put(&rpc, "after", key(0)).await.ok()).await;
+    let delivered = watch.next::<WatchResponse>(LIMIT).await.unwrap().unwrap();
+    assert_eq!(delivered.events.len(), 1, "{delivered:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,7 +7,7 @@
 //!
 //! For example, a store is at revision 1,000, has never been compacted, and its history takes four fifths of the quota. The
 //! member compacts at 501. If those revisions were small, the pressure remains, and it compacts at 751 once their rows are
-//! removed. So it reaches the present only if nothing less makes room.
+//! removed. It spares the last few seconds until writes are about to wait, so that watchers and backups can reconnect.
 
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub struct Ledger {
     pub usages: Vec<Usage>,
     pub volume: Volume,
     pub revision: i64,
+    /// The revision of a few seconds ago.
+    pub settled_revision: i64,
     /// −1 if the store was never compacted.
     pub compacted: i64,
     /// False if the operator has set a retention, or the cluster takes no compactions now.
@@ -46,6 +48,8 @@ pub struct Read {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
+    /// A compaction keeps the deletions of its own revision. To free those of the present one while no write fits, it names the
+    /// next revision, which then has no changes.
     Compact {
         revision: i64,
         cause: Resource,
@@ -82,7 +86,12 @@ impl Ledger {
             });
         }
         let oldest = self.compacted.max(1);
-        let revision = self.revision - (self.revision - oldest) / 2;
+        let half = self.revision - (self.revision - oldest) / 2;
+        let revision = if is_urgent {
+            half.max(oldest + 1)
+        } else {
+            half.min(self.settled_revision)
+        };
         (self.may_compact && revision > oldest).then_some(Step::Compact { revision, cause })
     }
 

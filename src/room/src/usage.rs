@@ -16,6 +16,8 @@ pub struct Usage {
     pub used: u64,
     /// The part of `used` that a compaction up to the present would free.
     pub history: u64,
+    /// What a waiting write needs.
+    pub demand: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +61,13 @@ impl Usage {
     }
 
     pub fn pressure(self) -> Pressure {
+        // A write that would not fit without any history costs none.
+        if self.demand > 0
+            && self.demand >= self.free()
+            && self.used.saturating_sub(self.history) + self.demand < self.limit
+        {
+            return Pressure::Critical;
+        }
         // Eighths of the room. A volume must also hold a second file, for a defragmentation or a peer's snapshot.
         let (high, critical, gain_min) = match self.resource {
             Resource::Volume => (3, 5, VOLUME_GAIN_MIN),
@@ -75,13 +84,18 @@ impl Usage {
     }
 }
 
-/// Whether the `NOSPACE` alarm holds: until the write that raised it would fit, and a hundredth of the quota is free. A write of
-/// more than half of the quota stops no others. `refused_bytes` is `None` after a restart.
-pub fn is_exhausted(used: u64, quota: u64, refused_bytes: Option<u64>) -> bool {
+/// The `NOSPACE` alarm holds until the write that raised it would fit, and a hundredth of the quota is free. A write of more than
+/// half of the quota stops no others. `refused_bytes` is `None` after a restart.
+pub fn bytes_to_end_alarm(quota: u64, refused_bytes: Option<u64>) -> u64 {
     /// More than the largest request by default.
     const WRITE_BYTES: u64 = 2 << 20;
     let needed = refused_bytes.unwrap_or(WRITE_BYTES.min(quota / 10));
-    quota.saturating_sub(used) <= needed.clamp(quota / 100, quota / 2)
+    needed.clamp(quota / 100, quota / 2)
+}
+
+/// Whether the `NOSPACE` alarm holds.
+pub fn is_exhausted(used: u64, quota: u64, refused_bytes: Option<u64>) -> bool {
+    quota.saturating_sub(used) <= bytes_to_end_alarm(quota, refused_bytes)
 }
 
 #[cfg(test)]
@@ -96,6 +110,7 @@ mod tests {
             limit: 100 * MB,
             used: live + history,
             history,
+            demand: 0,
         };
         usage.pressure()
     }
@@ -113,6 +128,19 @@ mod tests {
         ] {
             assert_eq!(pressure(Resource::Quota, live, history), expected, "{live} {history}");
         }
+    }
+
+    #[test]
+    fn a_waiting_write_gets_the_history_only_if_that_makes_room() {
+        let with = |demand| Usage {
+            resource: Resource::Quota,
+            limit: 1000,
+            used: 990,
+            history: 5,
+            demand,
+        };
+        let pressures = [9, 12, 15].map(|demand| with(demand).pressure());
+        assert_eq!(pressures, [Pressure::Low, Pressure::Critical, Pressure::Low]);
     }
 
     #[test]

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The reserve is a file that the store gives back in pieces when a write finds no space. While it is incomplete, the
-//! member accepts only writes that fit into the free pages. Those writes and a copy of the file may use half of the reserve.
-//! The other half is for deletes, compactions and the log.
+//! member accepts only writes that fit into the free pages. Those writes may use half of the reserve. The other half is
+//! for deletes, compactions and the log. A copy of the file may borrow most of it, and ends as soon as one of these needs space.
 
 const MIB: u64 = 1 << 20;
 
@@ -36,6 +36,12 @@ impl Volume {
         self.reserved >= self.reserve || self.reserved >= self.reserve / 2 && self.free_pages() >= self.reserve
     }
 
+    /// The space beyond the reserve that new rows can count on. A quarter of a file may be gaps.
+    pub fn room(self) -> u64 {
+        let reusable = self.free_pages().saturating_sub(self.file / 4);
+        self.available.unwrap_or(u64::MAX).saturating_add(reusable)
+    }
+
     /// The size to which the reserve must shrink for a copy of the file. `None` if the copy can't fit.
     pub fn reserve_beside_copy(self) -> Option<u64> {
         let Some(available) = self.available else {
@@ -43,7 +49,7 @@ impl Volume {
         };
         // Only a volume that is full already lends its reserve, because writes may have to wait meanwhile.
         let is_full = self.reserved < self.reserve;
-        let kept = if is_full { self.reserve / 2 } else { self.reserve };
+        let kept = if is_full { self.reserve / 16 } else { self.reserve };
         let lendable = self.reserved.saturating_sub(kept);
         let lent = self.copy_bytes().saturating_sub(available);
         (lent <= lendable).then(|| self.reserved - lent)
@@ -103,14 +109,16 @@ mod tests {
         assert!(!volume(200, 190, 0, 60).admits_growth());
         assert!(volume(200, 100, 0, 60).admits_growth());
         assert!(!volume(200, 100, 0, 28).admits_growth());
+        assert_eq!(volume(200, 100, 10, 64).room(), 60 * MIB);
     }
 
     #[test]
-    fn a_copy_borrows_at_most_half_of_the_reserve() {
+    fn a_copy_borrows_the_reserve_of_a_full_volume() {
         assert_eq!(volume(200, 16, 100, 64).reserve_beside_copy(), Some(64 * MIB));
         assert_eq!(volume(200, 16, 10, 64).reserve_beside_copy(), None);
         assert_eq!(volume(200, 16, 0, 60).reserve_beside_copy(), Some(42 * MIB + MIB / 2));
-        assert_eq!(volume(200, 32, 0, 60).reserve_beside_copy(), None);
+        assert_eq!(volume(200, 56, 0, 60).reserve_beside_copy(), None);
+        assert_eq!(volume(200, 0, 0, 8).reserve_beside_copy(), Some(7 * MIB + MIB / 2));
     }
 
     #[test]

@@ -311,8 +311,8 @@ impl Member {
         let mut reserved = quota.reserve(store, command);
         if matches!(reserved, Err(Full::State | Full::V2Keys | Full::Deletion)) {
             let demand = Demand {
-                file_bytes: 0,
                 memory_bytes: store.demand_max(command).growth as u64,
+                ..Demand::default()
             };
             let fits = || {
                 reserved = quota.reserve(store, command);

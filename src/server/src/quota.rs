@@ -9,7 +9,7 @@ use crate::member::Member;
 use crate::reclaim::{CHECK_INTERVAL, Demand, POLL_INTERVAL};
 use parking_lot::Mutex;
 use quorate_room::ledger::Step;
-use quorate_room::usage::is_exhausted;
+use quorate_room::usage::{bytes_to_end_alarm, is_exhausted};
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::refusal::Limit;
 use quorate_types::{Error, MemberId, Status};
@@ -82,7 +82,7 @@ impl Member {
         let mut has_caught_up = false;
         let demand = Demand {
             file_bytes: cost,
-            memory_bytes: 0,
+            ..Demand::default()
         };
         loop {
             let step = timeout_at(deadline, self.reclaim(demand)).await;
@@ -121,6 +121,18 @@ impl Member {
                 () = sleep(POLL_INTERVAL) => {}
             }
         }
+    }
+
+    /// How much of the quota must be free before this member disarms its alarm. 0 if it has raised none.
+    pub fn bytes_to_end_alarm(&self) -> u64 {
+        let own = AlarmMember {
+            member_id: self.id.0,
+            alarm: AlarmType::Nospace as i32,
+        };
+        let quota = self.limits.quota_bytes.filter(|_| self.store.is_automatic(&own));
+        quota.map_or(0, |quota| {
+            bytes_to_end_alarm(quota, *self.nospace_proposal.refused_bytes.lock())
+        })
     }
 
     async fn catch_up_with_compactions(&self) {

@@ -4,10 +4,12 @@
 //! ordinary command, so it does no harm if several members propose one.
 
 pub mod long_reads;
+mod recent;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_raft::node::bump_command;
 use quorate_room::ledger::{Ledger, Step};
 use quorate_room::usage::{Resource, Usage};
 use quorate_store::command::Command;
@@ -17,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use self::long_reads::LongReads;
+use self::recent::Recent;
 use crate::member::Member;
 
 /// How often a member with room fills in the ledger.
@@ -27,7 +30,8 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub struct Reclaimer {
     pub reads: LongReads,
-    /// Held during a step, or each waiting write would halve the history again.
+    recent: parking_lot::Mutex<Recent>,
+    /// Held while a compaction is proposed, or each waiting write would halve the history again.
     turn: Mutex<()>,
 }
 
@@ -36,12 +40,18 @@ pub struct Reclaimer {
 pub struct Demand {
     pub file_bytes: u64,
     pub memory_bytes: u64,
+    /// The ID of the prefix quota whose share is full.
+    pub prefix: Option<u32>,
 }
 
 /// Runs until the future is dropped.
 pub async fn run(member: Arc<Member>) {
     loop {
-        let is_reclaiming = member.reclaim(Demand::default()).await.is_some();
+        let demand = Demand {
+            file_bytes: member.bytes_to_end_alarm(),
+            ..Demand::default()
+        };
+        let is_reclaiming = member.reclaim(demand).await.is_some();
         sleep(if is_reclaiming { POLL_INTERVAL } else { CHECK_INTERVAL }).await;
     }
 }
@@ -53,28 +63,51 @@ impl Member {
         let is_removing = store.is_freeing_space();
         let history = store.history_size();
         let volume = store.volume();
-        let file = |resource, limit| Usage {
+        let revision = store.revision().0;
+        let mut recent = self.reclaimer.recent.lock();
+        recent.record(
+            std::time::Instant::now(),
+            revision,
+            volume.file + volume.available.unwrap_or(0),
+        );
+        // A full store gets nothing of the free space: that is the reserve's, or for tombstones.
+        let volume_bytes = if store.is_full() {
+            volume.file
+        } else {
+            recent.volume_bytes()
+        };
+        let settled_revision = recent.settled_revision();
+        drop(recent);
+        let file = |resource, limit, demand| Usage {
             resource,
             limit,
-            used: store.quota_used_bytes().saturating_add(demand.file_bytes),
+            used: store.quota_used_bytes(),
             history: history.file_bytes,
+            demand,
         };
         let mut usages = vec![Usage {
             resource: Resource::Memory,
             limit: self.memory_quota.state_bytes() as u64,
-            used: store.footprint().total() as u64 + demand.memory_bytes,
+            used: store.footprint().total() as u64,
             history: history.memory_bytes,
+            demand: demand.memory_bytes,
         }];
-        usages.extend(self.limits.quota_bytes.map(|quota| file(Resource::Quota, quota)));
-        // A full store gets nothing of the free space: that is the reserve's, or for tombstones.
-        let available = volume.available.map(|bytes| if store.is_full() { 0 } else { bytes });
-        usages.extend(available.map(|bytes| file(Resource::Volume, volume.file + bytes)));
+        usages.extend(
+            self.limits
+                .quota_bytes
+                .map(|quota| file(Resource::Quota, quota, demand.file_bytes)),
+        );
+        // A defragmentation only borrows its space.
+        if volume.available.is_some() && !self.is_defragmenting() {
+            usages.push(file(Resource::Volume, volume_bytes, 0));
+        }
         usages.extend(self.prefix_usages(demand));
         let is_stopped = store.alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt);
         Ledger {
             usages,
             volume,
-            revision: store.revision().0,
+            revision,
+            settled_revision,
             compacted: store.compacted(),
             may_compact: self.compacts_for_room() && !is_stopped,
             is_removing,
@@ -89,30 +122,10 @@ impl Member {
 
     /// Takes one step, and returns it. `None` if there is nothing to reclaim, or the step has failed.
     pub async fn reclaim(&self, demand: Demand) -> Option<Step> {
-        let _turn = self.reclaimer.turn.lock().await;
-        let ledger = self.ledger(demand);
-        let step = ledger.next_step()?;
+        let step = self.ledger(demand).next_step()?;
         match step {
-            Step::Compact { revision, cause } => {
-                let request = CompactionRequest {
-                    revision,
-                    physical: false,
-                };
-                // Boxed, because a proposal may wait for room itself.
-                let outcome = Box::pin(self.propose_own(&Command::Compact(request))).await.ok()?;
-                if outcome.result.is_ok() {
-                    info!(
-                        "compact-revision" = revision,
-                        "current-revision" = ledger.revision,
-                        limit = cause.name(),
-                        "compacted old revisions to make room"
-                    );
-                }
-                // Another member may have been faster.
-                if self.store.compacted() < revision {
-                    return None;
-                }
-            }
+            // Boxed, because a proposal may wait for room itself.
+            Step::Compact { .. } => Box::pin(self.compact_for_room(demand)).await?,
             Step::AwaitRemoval { is_urgent: false } => {}
             Step::AwaitRemoval { is_urgent: true } => {
                 self.store.skip_compaction_hashes();
@@ -124,6 +137,35 @@ impl Member {
             }
         }
         Some(step)
+    }
+
+    /// `None` if the cluster has not compacted.
+    async fn compact_for_room(&self, demand: Demand) -> Option<()> {
+        let Ok(_turn) = self.reclaimer.turn.try_lock() else {
+            return Some(());
+        };
+        // History is lost for good, so this decides again, by fresh figures.
+        self.store.measure_volume();
+        let ledger = self.ledger(demand);
+        let Some(Step::Compact { revision, cause }) = ledger.next_step() else {
+            return Some(());
+        };
+        let physical = false;
+        let command = if revision > ledger.revision {
+            bump_command(revision, true, false)
+        } else {
+            Command::Compact(CompactionRequest { revision, physical })
+        };
+        if self.propose_own(&command).await.ok()?.result.is_ok() {
+            info!(
+                "compact-revision" = revision,
+                "current-revision" = ledger.revision,
+                limit = cause.name(),
+                "compacted old revisions to make room"
+            );
+        }
+        // Another member may have been faster.
+        (self.store.compacted() >= revision).then_some(())
     }
 
     /// Reclaims until `fits` holds. False if nothing more can be reclaimed, or not within the request timeout.
@@ -147,6 +189,10 @@ impl Member {
 
     fn is_about_to_free_volume(&self) -> bool {
         let store = &self.store;
-        store.is_full() && (self.defragmentation.try_lock().is_err() || store.volume().should_shrink())
+        store.is_full() && (self.is_defragmenting() || store.volume().should_shrink())
+    }
+
+    fn is_defragmenting(&self) -> bool {
+        self.counts.defragmenting.get() > 0
     }
 }

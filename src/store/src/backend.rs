@@ -498,6 +498,10 @@ impl Backend {
         self.shared.volume()
     }
 
+    pub(crate) fn measure_volume(&self) {
+        self.shared.measure_volume();
+    }
+
     /// Gives a part of the reserve back to the volume. False if none was left.
     pub(crate) fn release_reserve(&self, bytes: u64) -> bool {
         self.shared.disk.load().release(bytes).unwrap_or(false)

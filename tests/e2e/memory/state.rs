@@ -18,7 +18,8 @@ fn start() -> (Limited, TestNode) {
     let limited = Limited::to_mib(64);
     let own = support::start_with(|mut config| {
         limited.hold(&mut config);
-        config
+        // These tests compact by themselves.
+        config.flag(support::KEEP_HISTORY)
     });
     (limited, own)
 }

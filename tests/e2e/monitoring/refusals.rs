@@ -160,6 +160,7 @@ fn a_disk_that_hangs_or_is_full_fires_its_alerts() {
     #[allow(clippy::needless_late_init)]
     let node;
     let disk = Freezable::mount(&image, &at, 400);
+    let config = config.flag(support::KEEP_HISTORY);
     node = Node::start(config.flag(&format!("--data-dir={}", at.join("data").display())));
     let server = Prometheus::start(&targets(&[node.address()]), &hasty_rules());
     server.moment();

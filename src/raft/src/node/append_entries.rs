@@ -22,6 +22,9 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(20);
 /// What the log adds to an entry, at most.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
+/// Room for the smallest segment.
+const LENT_BYTES: u64 = 8 << 20;
+
 /// The log space that a follower has promised to an append, until that is synced.
 pub(super) struct Admitted<'a> {
     total: &'a AtomicU64,
@@ -52,6 +55,10 @@ impl Shared {
         let wal = &self.wal;
         let can_grow = || self.proposer.log_grows() && wal.free_disk_bytes() >= needed + wal.segment_bytes();
         let fits = wal.writable_bytes() >= needed || can_grow();
+        // Deletes queue behind these entries, and the quorum may need this member. So its log may have a segment of the reserve.
+        if !fits && wal.free_disk_bytes() < LENT_BYTES && self.store.volume().reserved >= 2 * LENT_BYTES {
+            self.store.reserve_lender()(LENT_BYTES);
+        }
         match (self.is_log_paused.swap(!fits, Ordering::Relaxed), fits) {
             (false, false) => {
                 warn!("the log has no room for the leader's entries; this member lags until there is space")

@@ -61,6 +61,11 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
             0 if is_cramped => safe,
             by_bytes => by_bytes,
         };
+        // A full volume has no room for a snapshot, so the leader keeps somewhat more for a follower that is catching up.
+        let lacked = shared
+            .lowest_responding_match()
+            .max(log.with_bytes_behind(4 * LOG_BYTES_MIN));
+        let by_bytes = by_bytes.min(lacked);
         let kept = safe.saturating_sub(reserve).max(by_bytes.min(safe));
         let target = if shared.sole_voter.is_active() || short_of_space {
             safe
@@ -91,6 +96,13 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
 }
 
 impl Shared {
+    /// `u64::MAX` unless this member leads.
+    fn lowest_responding_match(&self) -> u64 {
+        let voters = self.voters().into_iter();
+        let followers = voters.filter(|id| self.leads() && *id != self.identity.member && self.responds(*id));
+        followers.map(|id| self.matched(id)).min().unwrap_or(u64::MAX)
+    }
+
     async fn purge(&self, upto: u64) -> Result<(), Fatal<crate::types::TypeConfig>> {
         // openraft purges only what a snapshot covers, so let it name the last durable commit first.
         self.raft.trigger().snapshot().await?;

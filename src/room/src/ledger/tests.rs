@@ -8,6 +8,7 @@ fn quota(live: u64, history: u64) -> Usage {
         limit: 100 * MB,
         used: live + history,
         history,
+        demand: 0,
     }
 }
 
@@ -15,6 +16,7 @@ fn ledger(usage: Usage) -> Ledger {
     Ledger {
         usages: vec![usage],
         revision: 1000,
+        settled_revision: 950,
         compacted: -1,
         may_compact: true,
         ..Ledger::default()
@@ -31,14 +33,23 @@ fn read(id: u64, age_secs: u64, revision: i64) -> Read {
 }
 
 #[test]
-fn compactions_halve_the_history_until_the_present() {
-    let mut ledger = ledger(quota(0, 80 * MB));
-    let mut revisions = Vec::new();
-    while let Some(Step::Compact { revision, .. }) = ledger.next_step() {
-        revisions.push(revision);
-        ledger.compacted = revision;
-    }
-    assert_eq!(revisions, [501, 751, 876, 938, 969, 985, 993, 997, 999, 1000]);
+fn compactions_halve_the_history_and_pass_the_last_seconds_only_in_need() {
+    let revisions = |history| {
+        let mut ledger = ledger(quota(0, history));
+        let mut revisions = Vec::new();
+        while ledger.compacted <= ledger.revision
+            && let Some(Step::Compact { revision, .. }) = ledger.next_step()
+        {
+            revisions.push(revision);
+            ledger.compacted = revision;
+        }
+        revisions
+    };
+    assert_eq!(revisions(80 * MB), [501, 751, 876, 938, 950]);
+    assert_eq!(
+        revisions(90 * MB),
+        [501, 751, 876, 938, 969, 985, 993, 997, 999, 1000, 1001]
+    );
 }
 
 #[test]

@@ -124,9 +124,9 @@ impl Member {
                 Err(Obstacle::Full(quota, resource)) if has_caught_up => {
                     return Err(self.refuse(command, Some((&quota, resource))));
                 }
-                Err(Obstacle::Full(..)) => {
+                Err(Obstacle::Full(quota, _)) => {
                     turn = None;
-                    self.wait_for_room(command).await?;
+                    self.wait_for_room(command, quota.id).await?;
                     has_caught_up = true;
                 }
                 Err(Obstacle::PendingWrites(_)) if began.elapsed() > self.limits.request_timeout => {
@@ -141,11 +141,12 @@ impl Member {
     }
 
     /// The client may just have made room through another member, or with a compaction that is still running.
-    async fn wait_for_room(&self, command: &Command) -> Result<(), Status> {
+    async fn wait_for_room(&self, command: &Command, quota: u32) -> Result<(), Status> {
         self.linearize().await?;
         let demand = Demand {
             file_bytes: command.encoded_len() as u64,
-            memory_bytes: 0,
+            memory_bytes: self.store.demand_max(command).growth as u64,
+            prefix: Some(quota),
         };
         let fits = || {
             !matches!(

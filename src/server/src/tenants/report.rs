@@ -57,14 +57,23 @@ impl Member {
     pub fn prefix_usages(&self, demand: Demand) -> impl Iterator<Item = Usage> {
         let usages = quotas(self, None).into_iter().flat_map(move |quota| {
             let history = self.store.history_size_below(&quota.prefix);
-            let file = (quota.history_bytes + demand.file_bytes, quota.history_quota_bytes);
-            let memory = (quota.memory_bytes + demand.memory_bytes, quota.memory_quota_bytes);
-            [(file, history.file_bytes), (memory, history.memory_bytes)].map(|((used, limit), history)| Usage {
+            let is_full = demand.prefix.is_some_and(|id| format!("{id:08x}") == quota.id);
+            let demand = if is_full { demand } else { Demand::default() };
+            let file = Usage {
                 resource: Resource::Prefix,
-                limit,
-                used,
-                history,
-            })
+                limit: quota.history_quota_bytes,
+                used: quota.history_bytes,
+                history: history.file_bytes,
+                demand: demand.file_bytes,
+            };
+            let memory = Usage {
+                resource: Resource::Prefix,
+                limit: quota.memory_quota_bytes,
+                used: quota.memory_bytes,
+                history: history.memory_bytes,
+                demand: demand.memory_bytes,
+            };
+            [file, memory]
         });
         usages.filter(|usage| usage.limit > 0)
     }

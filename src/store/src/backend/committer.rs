@@ -335,7 +335,7 @@ impl Committer {
             self.shared.disk.load().replenish();
         }
         self.shared.measure_volume();
-        let lacks_room = self.shared.available.load(Ordering::Relaxed) < self.room_beyond_reserve();
+        let lacks_room = self.shared.volume().room() < self.room_beyond_reserve();
         self.shared.lacks_room.store(lacks_room, Ordering::Relaxed);
     }
 

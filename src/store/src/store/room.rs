@@ -19,6 +19,11 @@ impl Store {
         self.root.current.load().backend.volume()
     }
 
+    /// Asks the file system for its free space, which is otherwise that after the last commit.
+    pub fn measure_volume(&self) {
+        self.root.current.load().backend.measure_volume();
+    }
+
     pub fn history_size(&self) -> HistorySize {
         let shared = self.root.current.load();
         let total = shared.mvcc.read().index.total();
