@@ -35,6 +35,7 @@ fn start(ending: Option<(Files, Link)>) -> TestNode {
                 peer_client.server.cert.display()
             ))
             .flag(&format!("--peer-client-key-file={}", peer_client.server.key.display()))
+            .flag("--peer-cert-allowed-cn=server")
     })
 }
 

@@ -3,12 +3,7 @@
 //! Loopback addresses and unix sockets may be plaintext, because only this host reaches them. So may metrics URLs, because
 //! they serve no keys, and probes have no certificates.
 
-use std::path::Path;
-
-use quorate_runtime::tls::files::certificates;
 use quorate_types::{Scheme, Url};
-use x509_parser::certificate::X509Certificate;
-use x509_parser::parse_x509_certificate;
 
 use crate::settings::Settings;
 use crate::{Config, Exit};
@@ -176,7 +171,8 @@ fn around_peer_ports(settings: &Settings) -> Vec<String> {
     )]
 }
 
-/// A separate certificate for outgoing connections may look just like a client's. With one CA, only a name tells them apart.
+/// A separate certificate for outgoing connections may look just like a client's, so only a name tells them apart. Two CA files
+/// prove nothing: a client can send the intermediates that link them, and a member reloads them while it runs.
 fn clients_as_peers(settings: &Settings) -> Option<String> {
     let flag = "peer-client-cert-file";
     let lists = [
@@ -185,40 +181,14 @@ fn clients_as_peers(settings: &Settings) -> Option<String> {
         "peer-cert-allowed-uri",
     ];
     let is_separate = settings.is_changed(flag) && settings.text(flag) != settings.text(PEERS.cert);
-    let has_one_ca =
-        || settings.is_changed(PEERS.ca) && may_include(&settings.text(PEERS.ca), &settings.text(CLIENTS.ca));
-    (is_separate && has_one_ca() && !lists.iter().any(|list| settings.is_changed(list))).then(|| {
+    let has_both_cas = settings.is_changed(PEERS.ca) && settings.is_changed(CLIENTS.ca);
+    (is_separate && has_both_cas && !lists.iter().any(|list| settings.is_changed(list))).then(|| {
         format!(
-            "with {} and CAs that may be related, a client's certificate may pass for a member's: list the members in {}",
+            "with {}, a client's certificate may pass for a member's: list the members in {}",
             settings.as_written(flag),
             settings.beside(flag, lists[0])
         )
     })
-}
-
-/// Whether the CAs of the first file may vouch for the clients of the second. The listeners report an unreadable file.
-///
-/// A client can send the intermediates that link the two. So an intermediate counts as apart only if the files show where it
-/// leads: to another CA of its own file, or to the issuer that it shares with the peers' CA.
-fn may_include(peers: &str, clients: &str) -> bool {
-    fn parse<T: AsRef<[u8]>>(file: &[T]) -> Vec<X509Certificate<'_>> {
-        Vec::from_iter(
-            file.iter()
-                .filter_map(|der| Some(parse_x509_certificate(der.as_ref()).ok()?.1)),
-        )
-    }
-    let [ours, theirs] = [peers, clients].map(|path| certificates(Path::new(path)).unwrap_or_default());
-    let (ours, theirs) = (parse(&ours), parse(&theirs));
-    let leads_to = |client: &X509Certificate<'_>, peer: &X509Certificate<'_>| {
-        let issuer = client.issuer();
-        let is_issuer_known = issuer == peer.issuer() || theirs.iter().any(|ca| ca.subject() == issuer);
-        let may_be_below = issuer != client.subject() && (issuer == peer.subject() || !is_issuer_known);
-        client.public_key().raw == peer.public_key().raw || may_be_below
-    };
-    peers == clients
-        || theirs
-            .iter()
-            .any(|client| ours.iter().any(|peer| leads_to(client, peer)))
 }
 
 fn in_plaintext(settings: &Settings, request: &str, listeners: &[Listener]) -> Vec<String> {

@@ -59,10 +59,17 @@ fn flag_with_words_of(variable: &str) -> Option<&'static Flag> {
         let is_telling = |word: &&str| !["ETCD", "CLIENT", "PEER"].contains(word);
         name.split('_').filter(is_telling).collect()
     }
-    // Other programs call these settings so.
-    let variable = variable
-        .replace("_PATH", "_FILE")
-        .replace("CLIENT_AUTH", "CLIENT_CERT_AUTH");
+    /// What other programs call the parts of these names.
+    const SPELLINGS: [(&str, &str); 6] = [
+        ("_PATH", "_FILE"),
+        ("AUTHENTICATION", "AUTH"),
+        ("CERTIFICATE", "CERT"),
+        ("TRUST_", "TRUSTED_"),
+        ("TRUSTED_CA_CERT", "TRUSTED_CA_FILE"),
+        ("CLIENT_AUTH", "CLIENT_CERT_AUTH"),
+    ];
+    let respell = |name: String, (theirs, ours): &(&str, &str)| name.replace(theirs, ours);
+    let variable = SPELLINGS.iter().fold(variable.to_owned(), respell);
     let given = words(&variable);
     let is_meant = |flag: &&Flag| {
         let name = flag.env_name();

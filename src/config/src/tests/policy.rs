@@ -1,7 +1,5 @@
 //! A requested protection has no gap, or the member does not start.
 
-use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
-
 use super::*;
 
 const CLIENT_TLS: &str = "--listen-client-urls=https://0.0.0.0:1 --cert-file=c --key-file=k";
@@ -107,7 +105,7 @@ fn a_contradiction_is_refused_until_it_is_mended_or_the_member_is_lenient() {
             "--listen-peer-urls=https://0.0.0.0:2",
         ),
         (
-            "CLIENTS PEERS --trusted-ca-file=a --peer-trusted-ca-file=a --peer-client-cert-file=o --peer-client-key-file=o",
+            "CLIENTS PEERS --trusted-ca-file=a --peer-trusted-ca-file=b --peer-client-cert-file=o --peer-client-key-file=o",
             "a client's certificate may pass for a member's: list the members in --peer-cert-allowed-cn",
             "--peer-cert-allowed-cn=m",
         ),
@@ -242,6 +240,9 @@ fn a_protection_in_a_wrong_variable_is_refused() {
         ("ETCD_PEER_ALLOWED_CN", "ETCD_PEER_CERT_ALLOWED_CN"),
         ("ETCD_CLIENT_CERT_AUTH_ENABLED", "ETCD_CLIENT_CERT_AUTH"),
         ("ETCD_CLIENT_CERTS_AUTH", "ETCD_CLIENT_CERT_AUTH"),
+        ("ETCD_CLIENT_CERTIFICATE_AUTHENTICATION", "ETCD_CLIENT_CERT_AUTH"),
+        ("ETCD_TRUST_CA_FILE", "ETCD_TRUSTED_CA_FILE"),
+        ("ETCD_TRUSTED_CA_CERT", "ETCD_TRUSTED_CA_FILE"),
         ("ETCD_CLIENT_AUTH", "ETCD_CLIENT_CERT_AUTH"),
         ("ETCD_TRUSTED_CA_PATH", "ETCD_TRUSTED_CA_FILE"),
     ] {
@@ -263,46 +264,4 @@ fn a_protection_in_a_wrong_variable_is_refused() {
 fn leniency_does_not_weaken_require_tls() {
     let line = "--require-tls --unsafe-lenient-security --listen-peer-urls=http://0.0.0.0:2";
     assert!(error(load_line(line, &[])).starts_with("--require-tls: "));
-}
-
-#[test]
-fn a_separate_peer_certificate_needs_names_unless_the_cas_are_known_to_be_apart() {
-    let authority = |name: &str, parent: Option<&Issuer<'_, KeyPair>>| {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, name);
-        let certificate = parent.map_or_else(|| params.self_signed(&key), |parent| params.signed_by(&key, parent));
-        (certificate.unwrap().pem(), Issuer::new(params, key))
-    };
-    let (root, of_root) = authority("root", None);
-    let (child, of_child) = authority("child", Some(&of_root));
-    let (sibling, _) = authority("sibling", Some(&of_root));
-    let (grandchild, _) = authority("grandchild", Some(&of_child));
-    let (other, of_other) = authority("other", None);
-    let other_chain = authority("child of other", Some(&of_other)).0 + &other;
-    let dir = tempfile::tempdir().unwrap();
-    let [peers, clients] = ["peers.pem", "clients.pem"].map(|name| dir.path().join(name));
-    for (case, of_peers, of_clients, is_refused) in [
-        ("a copy", &root, &root, true),
-        ("one level below", &root, &child, true),
-        ("two levels below", &root, &grandchild, true),
-        ("siblings", &child, &sibling, false),
-        ("another root", &root, &other, false),
-        ("the chain to another root", &root, &other_chain, false),
-    ] {
-        std::fs::write(&peers, of_peers).unwrap();
-        std::fs::write(&clients, of_clients).unwrap();
-        let line = format!(
-            "CLIENTS PEERS --peer-client-cert-file=o --peer-client-key-file=k --peer-trusted-ca-file={} --trusted-ca-file={}",
-            peers.display(),
-            clients.display()
-        );
-        let refusal = error(load_line(&line, &[]));
-        assert_eq!(
-            refusal.contains("may pass for a member's"),
-            is_refused,
-            "{case}: {refusal}"
-        );
-        assert_eq!(refusal.is_empty(), !is_refused, "{case}: {refusal}");
-    }
 }
