@@ -6,6 +6,7 @@
 mod listing;
 mod mirror;
 mod quotas;
+pub(crate) mod receipt;
 mod target;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use quorate_types::proto::quorate::Bump;
 
 pub use self::listing::source;
 use self::mirror::Mirror;
+use self::receipt::{Listed, Receipt};
 use self::target::{Destination, Target};
 use super::cutover::Cutover;
 use super::{Difference, EMPTY_SOURCE, Options, bump, logins, occupied};
@@ -220,6 +222,11 @@ pub async fn run(
         }
         ensure!(!entries.is_empty(), EMPTY_SOURCE);
         target.validate(&entries).await.context("nothing was deleted")?;
+    }
+    if let Destination::V2(new) = &target.destination {
+        Receipt::remove_outdated(new, prefix, !present.is_empty()).await?;
+    }
+    if !present.is_empty() {
         target
             .clear(&present)
             .await
@@ -256,6 +263,23 @@ pub async fn run(
     let found = compare(&mirror.copied, &mirror.target)
         .await
         .context("compare the clusters")?;
+    // The import of the v3 data can't list the keys below a hidden prefix.
+    if let Destination::V2(new) = &mirror.target.destination
+        && found.count == 0
+        && !prefix.contains("/_")
+    {
+        let listed = mirror.copied.iter().map(|(key, entry)| Listed {
+            key,
+            modified_index: entry.version.0,
+            has_ttl: entry.ttl.is_some(),
+        });
+        if let Err(error) = Receipt::of(prefix, mirror.index, listed).write(new).await {
+            reporter.note(&format!(
+                "warning: an import of the v3 data will not notice later deletions of these keys, because their receipt can't be \
+                 written: {error}"
+            ));
+        }
+    }
     found.report(output)
 }
 

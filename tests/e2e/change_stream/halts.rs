@@ -526,6 +526,37 @@ fn an_import_notices_that_all_v2_keys_were_deleted_after_an_inexact_copy() {
     ok(&clusters.dir, &clusters.line("import --stop-writes"));
 }
 
+/// The manual moves the v2 clients first, so the new cluster changes before the v3 data follow.
+#[test]
+fn v2_writes_to_the_new_cluster_are_no_omission() {
+    requires!(Etcd34);
+    for import in [
+        "import --v2",
+        "import --v2 --prefix=/app",
+        "import --v2 --dest-prefix=/old",
+    ] {
+        let clusters = Clusters::of(Binary::etcd34());
+        clusters.old.v2("PUT", "/app/a", "value=1");
+        clusters.old.v2("PUT", "/app/session", "value=1&ttl=600");
+        ok(&clusters.dir, &clusters.line(import));
+        clusters.new.v2("PUT", "/app/a", "value=new");
+        clusters.new.v2("POST", "/queue", "value=job");
+        ok(&clusters.dir, &clusters.line("import --stop-writes"));
+    }
+}
+
+#[test]
+fn an_import_notices_v2_deletions_after_an_exact_and_an_inexact_copy() {
+    requires!(Etcd34);
+    let clusters = Clusters::of(Binary::etcd34());
+    for import in ["import --v2", "import --v2 --replace"] {
+        clusters.old.v2("PUT", "/a", "value=1");
+        ok(&clusters.dir, &clusters.line(import));
+    }
+    clusters.old.v2("DELETE", "/a", "");
+    assert_has(&clusters.fails("import --stop-writes"), &["v2 keys such as /a"]);
+}
+
 #[test]
 fn an_import_notices_v2_roles_logins_and_passwords() {
     requires!(Etcd34);

@@ -12,6 +12,7 @@ use quorate_types::proto::inspectpb::UsageRequest;
 use quorate_types::proto::quorate::ReplicationStatusRequest;
 use serde_json::Value;
 
+use crate::v2::receipt::{Listed, Receipt};
 use crate::{Cluster, text};
 
 /// The versions of etcd that can serve the v2 API.
@@ -52,12 +53,16 @@ pub async fn find(from: &impl Cluster, to: &impl Cluster, is_quorate: bool) -> R
     let imports = to.quick_client().await?.send(ReplicationStatusRequest {}).await;
     let source_id = status.header.unwrap_or_default().cluster_id;
     let copied_index = imports.ok().and_then(|imports| copied_v2_index(&imports, source_id));
-    if let Some(node) = first_difference(&old_nodes, &new_nodes, copied_index.unwrap_or(0)) {
+    let receipts = Receipt::read_all(&new).await;
+    if let Some(node) = first_difference(&old_nodes, &new_nodes, copied_index.unwrap_or(0), &receipts) {
         let remedy = match (old_nodes.is_empty(), new_nodes.is_empty()) {
             // `--replace` refuses an empty source.
-            (true, _) => "the old cluster has none, so delete them in the new one unless they are its own",
+            (true, _) => "the old cluster has none left, so delete them in the new one unless they are its own",
             (false, true) => "stop their clients, and run `quoratectl import --v2`",
-            (false, false) => "stop their clients, and run `quoratectl import --v2 --replace`",
+            (false, false) => {
+                "stop their clients, and repeat their changes in the new cluster. Only if no client has written v2 keys there, \
+                 run `quoratectl import --v2 --replace`, which DELETES all of its v2 keys first"
+            }
         };
         omissions.push(format!("v2 keys such as {}, or changes to them ({remedy})", node.key));
     }
@@ -68,17 +73,38 @@ pub async fn find(from: &impl Cluster, to: &impl Cluster, is_quorate: bool) -> R
         ));
     }
     // etcd has no call that reveals its hidden keys.
-    if is_quorate && hidden(from, &old_nodes).await? > hidden(to, &new_nodes).await.unwrap_or(0) {
+    let of_old = async || {
+        anyhow::Ok(
+            hidden(from, &old_nodes)
+                .await?
+                .saturating_sub(Receipt::nodes(&Receipt::read_all(&old).await)),
+        )
+    };
+    let of_new = async || {
+        hidden(to, &new_nodes)
+            .await
+            .unwrap_or(0)
+            .saturating_sub(Receipt::nodes(&receipts))
+    };
+    if is_quorate && of_old().await? > of_new().await {
         omissions.push("hidden v2 keys, whose names begin with _ (import into an empty cluster)".to_owned());
     }
     Ok(omissions)
 }
 
-/// An earlier exact import has copied the keys up to `copied_index`, and clients may have changed those in the new cluster.
-fn first_difference<'a>(old: &'a Nodes, new: &'a Nodes, copied_index: u64) -> Option<&'a Node> {
-    let pairs = Vec::from_iter(old.values().filter_map(|node| Some((node, new.get(&node.key)?))));
-    let is_exact =
-        |node: &Node, copy: &Node| node.created_index == copy.created_index && node.created_index <= copied_index;
+/// An earlier exact import has copied the keys up to `copied_index`, and each inexact one has left a receipt. Clients may have
+/// changed the copies in the new cluster since, which is no difference.
+fn first_difference<'a>(old: &'a Nodes, new: &'a Nodes, copied_index: u64, receipts: &[Receipt]) -> Option<&'a Node> {
+    let listed = old.values().map(|node| Listed {
+        key: &node.key,
+        modified_index: node.modified_index,
+        has_ttl: node.expiration.is_some(),
+    });
+    let (valid, outdated): (Vec<_>, Vec<_>) = receipts.iter().partition(|receipt| receipt.holds_for(listed.clone()));
+    let has_receipt = |node: &Node| {
+        let may_have_new_ttl = node.dir && node.expiration.is_some() && new.contains_key(&node.key);
+        !may_have_new_ttl && valid.iter().any(|receipt| receipt.covers(&node.key))
+    };
     let is_present = |node: &Node| {
         let is_copied = node.modified_index <= copied_index;
         let Some(copy) = new.get(&node.key) else {
@@ -95,13 +121,10 @@ fn first_difference<'a>(old: &'a Nodes, new: &'a Nodes, copied_index: u64) -> Op
         (copy.dir, &copy.value) == (node.dir, &node.value) && lasts_as_long
     };
     // An inexact import gives the keys new indexes, so nothing tells its keys from those that clients have added since.
-    // Without a key in common, only the record of an exact import rules one out.
-    let is_unknown = pairs.is_empty() && copied_index == 0;
-    let may_be_inexact = is_unknown || pairs.iter().any(|(node, copy)| !is_exact(node, copy));
-    let may_be_copy = |node: &Node| may_be_inexact || node.modified_index <= copied_index;
+    let may_be_copy = |node: &Node| !outdated.is_empty() || node.modified_index <= copied_index;
     // A key with a TTL may only have expired a little earlier in the old cluster.
     let is_deleted = |node: &&Node| may_be_copy(node) && node.expiration.is_none() && !old.contains_key(&node.key);
-    let changed = old.values().find(|node| !is_present(node));
+    let changed = old.values().find(|node| !has_receipt(node) && !is_present(node));
     changed.or_else(|| new.values().find(is_deleted))
 }
 
