@@ -15,7 +15,7 @@
 //! * [`limits`] — deadlines and caps for connections that have not authenticated;
 //! * `accept` — one task per listener;
 //! * `stale_connections` — separates the connections from before a long pause of the process from later ones;
-//! * `connection_limit` — limits the number of connections;
+//! * `connection_limit` — limits the number of connections; `peer_slots` — the same for the peer ports;
 //! * `connection` — an accepted connection until its protocol is known.
 //!
 //! Invariants: a connection that has not shown its protocol holds little more than its descriptor, and only for a
@@ -28,6 +28,7 @@ pub mod url;
 mod accept;
 mod connection;
 mod connection_limit;
+mod peer_slots;
 mod stale_connections;
 
 use std::pin::Pin;
@@ -42,11 +43,13 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 pub use self::limits::ListenLimits;
+pub use self::peer_slots::Claim;
 pub use self::socket::{BindError, Binding, SocketOptions, bind};
 pub use self::url::{ListenUrl, Scheme, UrlError};
 
 use self::connection_limit::Slots;
 use self::limits::HalfOpen;
+use self::peer_slots::PeerSlots;
 use crate::admission::Admission;
 use crate::http::HttpService;
 use crate::peer_info::PeerInfo;
@@ -154,7 +157,7 @@ pub type Served = Pin<Box<dyn Future<Output = Result<(), h2::Error>> + Send>>;
 /// Serves the HTTP/2 connections of a port that does not speak gRPC, such as the one for other members.
 pub trait Http2Port: Send + Sync {
     /// `stop` signals that the connection should close.
-    fn serve(&self, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop) -> Served;
+    fn serve(&self, io: Box<dyn Io>, peer: Arc<PeerInfo>, claim: Arc<Claim>, stop: Stop) -> Served;
 }
 
 /// The handlers behind a port.
@@ -244,6 +247,7 @@ pub struct Server {
     limits: ListenLimits,
     half_open: Arc<HalfOpen>,
     slots: Arc<Slots>,
+    peer_slots: Arc<PeerSlots>,
     admission: Arc<Admission>,
     /// For the tasks that own the listening sockets.
     accepting: Stop,
@@ -255,6 +259,7 @@ impl Server {
         Self {
             half_open: Arc::new(HalfOpen::new(&limits)),
             slots: Arc::new(Slots::new(&limits)),
+            peer_slots: Arc::new(PeerSlots::new(ListenLimits::PEER_CONNECTIONS)),
             admission: Admission::new(limits.admission.clone()),
             limits,
             accepting: Stop::default(),
@@ -272,6 +277,7 @@ impl Server {
             limits: self.limits.clone(),
             half_open: Arc::clone(&self.half_open),
             slots: Arc::clone(&self.slots),
+            peer_slots: Arc::clone(&self.peer_slots),
             admission: Arc::clone(&self.admission),
             accepting: Stop::default(),
             stop: Stop::default(),
@@ -283,12 +289,18 @@ impl Server {
         if binding.serves_tls() && service.tls.is_none() {
             warn!(address = %binding.address(), "https url without a certificate; its TLS connections are refused");
         }
+        let half_open = match service.port_kind {
+            PortKind::Client | PortKind::Metrics => Arc::clone(&self.half_open),
+            // The handshake of a peer must not wait behind those of clients.
+            PortKind::Peer => Arc::new(HalfOpen::new(&self.limits)),
+        };
         let listener = Arc::new(accept::Listener {
             plaintext: binding.serves_plaintext(),
             tls: binding.serves_tls().then(|| service.tls.clone()).flatten(),
             limits: self.limits.clone(),
-            half_open: Arc::clone(&self.half_open),
+            half_open,
             slots: Arc::clone(&self.slots),
+            peer_slots: Arc::clone(&self.peer_slots),
             admission: Arc::clone(&self.admission),
             stop: self.stop.clone(),
             service,

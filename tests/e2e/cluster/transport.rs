@@ -1,12 +1,15 @@
-//! Delivery to a peer whose port is blocked, and delivery of the longest requests.
+//! Delivery to a peer whose port is blocked or crowded, and delivery of large packets and the longest requests.
 
+use std::net::{IpAddr, SocketAddr, TcpStream};
+
+use futures_util::future::join_all;
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
-use quorate_kit::{Cluster, http, requires, wait};
+use quorate_kit::{Cluster, Rpc, http, requires, wait};
 
 use super::{members, millis, move_to, others};
 use crate::mounts::Freezable;
-use crate::support::binary;
+use crate::support::{binary, get};
 
 /// A follower whose peer port is blocked can still open connections to the other members. On these connections
 /// they send it entries and vote requests.
@@ -41,6 +44,29 @@ fn a_follower_with_a_blocked_port_follows() {
     cluster.links().heal_all();
     cluster[leader].restart();
     cluster.wait_equal();
+}
+
+#[test]
+fn clients_take_no_slot_of_a_peer() {
+    requires!(program("prlimit"));
+    let mut cluster = members(2).prepare();
+    cluster[0].config.wrapper = ["prlimit", "--nofile=250"].map(Into::into).into();
+    cluster.start_all();
+    let url = cluster[0].config.client_url();
+    let read = |rpc: Rpc| async move { tokio::time::timeout(millis(500), get(&rpc, "key")).await.is_ok() };
+    let crowd =
+        Vec::from_iter((0..120).map(|number| Rpc::from_address(&url, IpAddr::from([127, 0, 1, 1 + number % 10]))));
+    assert!(
+        wait_for(join_all(crowd.iter().cloned().map(read))).contains(&false),
+        "no client waits"
+    );
+    // Others have taken the peer port for a client port.
+    let peer_port = SocketAddr::from(([127, 0, 0, 1], cluster[0].config.peer_port));
+    let _strays = Vec::from_iter((0..100).map(|_| TcpStream::connect(peer_port).unwrap()));
+    cluster[1].kill();
+    cluster[1].restart();
+    // A member that can't be dialled would serve too, on the connections that it has opened.
+    assert!(!cluster[1].log().contains("can't dial a peer"));
 }
 
 /// The election timeout for the longest request, which also sets the request timeout. On a busy machine, the members need

@@ -21,7 +21,7 @@ use crate::mounts::{Freezable, fill_up};
 use crate::quoratectl;
 use crate::support::{self, TXN, TestNode, WATCH, metric};
 
-/// The member keeps 150 of them for itself, and 64 more from any one address.
+/// The member keeps 150 of them for itself, and 50 for its peers. One address gets 38.
 const OPEN_FILES: &str = "--nofile=250";
 
 /// How to reach a limit.

@@ -7,7 +7,7 @@ use super::responder::{Progress, Responder};
 use super::{frames, receive_snapshot, reverse_requests};
 use bytes::Bytes;
 use http::{Response, StatusCode};
-use quorate_edge::listen::{Http2Port, Io, Served};
+use quorate_edge::listen::{Claim, Http2Port, Io, Served};
 use quorate_edge::{PeerInfo, Stop};
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,12 +24,18 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const LINKS_MAX: u32 = 4;
 
 impl Http2Port for PeerPort {
-    fn serve(&self, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop) -> Served {
-        Box::pin(serve(self.clone(), io, peer, stop))
+    fn serve(&self, io: Box<dyn Io>, peer: Arc<PeerInfo>, claim: Arc<Claim>, stop: Stop) -> Served {
+        Box::pin(serve(self.clone(), io, peer, claim, stop))
     }
 }
 
-async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop) -> Result<(), h2::Error> {
+async fn serve(
+    port: PeerPort,
+    io: Box<dyn Io>,
+    peer: Arc<PeerInfo>,
+    claim: Arc<Claim>,
+    stop: Stop,
+) -> Result<(), h2::Error> {
     let opening = h2::server::Builder::new()
         .initial_window_size(frames::STREAM_WINDOW)
         .initial_connection_window_size(frames::CONNECTION_WINDOW)
@@ -50,9 +56,10 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
     // Each running snapshot transfer holds a clone.
     let receiving = Arc::new(());
     let offered = reverse_requests::Connection::new(port.clone());
+    let is_in_use = |links: &[Responder]| links.iter().any(Responder::is_admitted) || Arc::strong_count(&receiving) > 1;
     std::future::poll_fn(|cx| {
         while idle.as_mut().poll(cx).is_ready() {
-            if !links.iter().any(Responder::is_admitted) && Arc::strong_count(&receiving) == 1 {
+            if !is_in_use(&links) {
                 debug!("closing an idle connection of a peer");
                 return Poll::Ready(Ok(()));
             }
@@ -106,6 +113,9 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
                 links.drain(..).for_each(Responder::end);
             }
             if !progressed {
+                if is_in_use(&links) {
+                    claim.confirm();
+                }
                 return Poll::Pending;
             }
         }

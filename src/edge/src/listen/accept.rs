@@ -15,6 +15,7 @@ use tracing::warn;
 
 use super::connection_limit::{Slot, Slots};
 use super::limits::{HalfOpen, ListenLimits};
+use super::peer_slots::{PeerSlot, PeerSlots};
 use super::stale_connections::Cohort;
 use super::{Binding, PortKind, Service, connection};
 use crate::admission::{Admission, Connection};
@@ -34,17 +35,43 @@ pub(super) struct Listener<A> {
     pub(super) limits: ListenLimits,
     pub(super) half_open: Arc<HalfOpen>,
     pub(super) slots: Arc<Slots>,
+    pub(super) peer_slots: Arc<PeerSlots>,
     pub(super) admission: Arc<Admission>,
     pub(super) stop: Stop,
     pub(super) service: Service<A>,
 }
 
-impl<A> Listener<A> {
-    async fn admit(&self) -> Arc<Connection> {
-        match self.service.port_kind {
-            PortKind::Peer => self.admission.connect_peer(),
-            PortKind::Client | PortKind::Metrics => self.admission.connect().await,
+/// The memory and the descriptor of a connection.
+pub(super) struct Admitted {
+    pub(super) connection: Arc<Connection>,
+    _slot: Option<Slot>,
+    pub(super) peer_slot: Option<PeerSlot>,
+}
+
+impl Admitted {
+    /// Returns when the connection must make room for others.
+    pub(super) async fn evicted(&self) {
+        match &self.peer_slot {
+            Some(slot) => slot.claim.displaced().await,
+            None => self.connection.evicted().await,
         }
+    }
+}
+
+impl<A> Listener<A> {
+    async fn admit(&self, address: Option<IpAddr>) -> Option<Admitted> {
+        Some(match self.service.port_kind {
+            PortKind::Peer => Admitted {
+                connection: self.admission.connect_peer(),
+                _slot: None,
+                peer_slot: Some(self.peer_slots.enter(address).await),
+            },
+            PortKind::Client | PortKind::Metrics => Admitted {
+                connection: self.admission.connect().await,
+                _slot: Some(self.take_slot(address).await?),
+                peer_slot: None,
+            },
+        })
     }
 
     /// Waits while all slots are taken. `None` if this address already has as many as it may.
@@ -92,17 +119,12 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, cl
                 backoff.reset();
                 cohort.count_accepted();
                 // At most one accepted connection waits here. The others wait in the kernel's queue.
-                let admit = async {
-                    let admitted = listener.admit().await;
-                    let slot = listener.take_slot(address.map(|address| address.ip())).await;
-                    (admitted, slot)
-                };
-                let (admitted, slot) = tokio::select! {
+                let admitted = tokio::select! {
                     biased;
                     () = close.cancelled() => return,
-                    admitted = admit => admitted,
+                    admitted = listener.admit(address.map(|address| address.ip())) => admitted,
                 };
-                let Some(slot) = slot else { continue };
+                let Some(admitted) = admitted else { continue };
                 let listener = Arc::clone(&listener);
                 let stop = cohort.stop.child();
                 cohort
@@ -110,7 +132,6 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, cl
                     .tasks
                     .spawn(pause_detection::scope(cohort.epoch.clone(), async move {
                         connection::run(&listener, socket, address, &admitted, &stop).await;
-                        drop(slot);
                     }));
             }
             Err(error) if is_of_one_connection(&error) => {}

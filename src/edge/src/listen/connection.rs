@@ -14,10 +14,9 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, warn};
 
-use super::accept::Listener;
+use super::accept::{Admitted, Listener};
 use super::socket::Socket;
 use super::{PortKind, Traffic};
-use crate::admission::Connection;
 use crate::http::HttpService;
 use crate::http::serve::Http1;
 use crate::lingering_close::close_gracefully;
@@ -87,7 +86,7 @@ pub(super) async fn run<A: Api>(
     listener: &Listener<A>,
     socket: Socket,
     address: Option<SocketAddr>,
-    admitted: &Arc<Connection>,
+    admitted: &Admitted,
     stop: &Stop,
 ) {
     let result = tokio::select! {
@@ -134,7 +133,7 @@ async fn serve<A: Api>(
     listener: &Listener<A>,
     mut socket: Socket,
     address: Option<SocketAddr>,
-    admitted: &Arc<Connection>,
+    admitted: &Admitted,
     stop: &Stop,
 ) -> Result<(), Rejected> {
     let mut gate = listener.service.gate.clone();
@@ -154,7 +153,7 @@ async fn serve<A: Api>(
         // Shutdown has begun, so don't start to serve.
         () = stop.drain.cancelled() => return Ok(()),
     };
-    admitted.touch();
+    admitted.connection.touch();
     let (Opened::Plain(_, protocol) | Opened::Tls(_, protocol, ..)) = &opened;
     if *protocol == Protocol::Http2 {
         tokio::select! {
@@ -164,7 +163,6 @@ async fn serve<A: Api>(
         }
     }
     let peer = |tls| PeerInfo { addr: address, tls };
-    let admitted = Arc::clone(admitted);
     match opened {
         Opened::Plain(io, protocol) => {
             Box::pin(dispatch(listener, io, protocol, peer(None), admitted, stop.clone())).await
@@ -372,7 +370,7 @@ async fn dispatch<A, S>(
     io: S,
     protocol: Protocol,
     peer: PeerInfo,
-    admitted: Arc<Connection>,
+    admitted: &Admitted,
     stop: Stop,
 ) -> Result<(), Rejected>
 where
@@ -382,27 +380,28 @@ where
     let service = &listener.service;
     let is_tls = peer.tls.is_some();
     let peer = Arc::new(peer);
+    let connection = Arc::clone(&admitted.connection);
     match (protocol, &service.rpc, &service.http) {
         (Protocol::Http2, Some(api), http) => {
             // As in etcd, HTTP/2 without TLS serves gRPC only.
             let http = http.clone().filter(|_| is_tls);
-            if let Err(error) = rpc::connection::serve(Arc::clone(api), io, peer, admitted, http, stop).await {
+            if let Err(error) = rpc::connection::serve(Arc::clone(api), io, peer, connection, http, stop).await {
                 debug!(%error, "http/2 connection ended");
             }
             Ok(())
         }
         (Protocol::Http2, None, _) => {
-            let Some(members) = &service.http2 else {
+            let (Some(members), Some(slot)) = (&service.http2, &admitted.peer_slot) else {
                 return Err(Rejected::Protocol("HTTP/2"));
             };
-            if let Err(error) = members.serve(Box::new(io), peer, stop).await {
+            if let Err(error) = members.serve(Box::new(io), peer, Arc::clone(&slot.claim), stop).await {
                 debug!(%error, "connection of a peer ended");
             }
             Ok(())
         }
         (Protocol::Http1, _, Some(http)) => {
             let deadline = listener.limits.header_deadline;
-            let http1 = Http1::new(http.clone(), service.gate.clone(), peer, admitted);
+            let http1 = Http1::new(http.clone(), service.gate.clone(), peer, connection);
             if let Err(error) = http1.serve(io, deadline, stop).await {
                 debug!(%error, "http/1 connection ended");
             }

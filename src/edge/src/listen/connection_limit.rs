@@ -1,5 +1,5 @@
-//! Limits the number of connections of all listeners together. Each connection holds a descriptor, and without free
-//! descriptors the log and the store can't open their files.
+//! Limits the number of connections of all client and metrics ports together. Each connection holds a descriptor, and
+//! without free descriptors the log and the store can't open their files.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -24,7 +24,7 @@ pub struct ListenLimits {
     pub half_open_per_address: usize,
     /// Connections of all addresses together that may be in this phase at a time.
     pub half_open_max: usize,
-    /// Connections of all listeners together; more wait in the kernel's queue. etcd allows the limit on descriptors −
+    /// Connections of all client and metrics ports together; more wait in the kernel's queue. etcd allows the limit on descriptors −
     /// 150, for each listener.
     pub connections_max: usize,
     /// Connections of one address, or of one IPv6 network; more are closed at once. Without this cap, one host could
@@ -34,6 +34,11 @@ pub struct ListenLimits {
     pub admission: admission::Limits,
     /// After a long pause of the process, the connections of client ports are stale and get drained.
     pub pauses: Option<Arc<Detector>>,
+}
+
+impl ListenLimits {
+    /// Connections of all peer ports together. Each peer opens two, and a third for a snapshot.
+    pub const PEER_CONNECTIONS: usize = 64;
 }
 
 impl Default for ListenLimits {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Request;
-use quorate_edge::listen::{Gate, Http2Port, Io, Served, Server, Service, bind};
+use quorate_edge::listen::{Claim, Gate, Http2Port, Io, Served, Server, Service, bind};
 use quorate_edge::{PeerInfo, Stop};
 use quorate_runtime::tls::{ServerTls, ServerTlsOptions, TlsVersion};
 use rcgen::ExtendedKeyUsagePurpose;
@@ -139,7 +139,7 @@ async fn handshake_matrix() {
 struct NoMembers;
 
 impl Http2Port for NoMembers {
-    fn serve(&self, _: Box<dyn Io>, _: Arc<PeerInfo>, _: Stop) -> Served {
+    fn serve(&self, _: Box<dyn Io>, _: Arc<PeerInfo>, _: Arc<Claim>, _: Stop) -> Served {
         Box::pin(async { Ok(()) })
     }
 }

@@ -10,7 +10,8 @@ use quorate_runtime::pause_detection::Detector;
 use quorate_runtime::refusals::Refusals;
 use std::sync::Arc;
 
-/// One client address never gets the last 64 connections, so that peers, probes and the operator can still connect.
+/// Connections beyond those that fill their memory. One address never gets them, so that probes and the operator can
+/// still connect.
 const CONNECTIONS_RESERVED: usize = 64;
 
 /// Estimated memory of an open call.
@@ -42,6 +43,8 @@ pub(super) fn listen_limits(config: &Config, plan: &Plan, refusals: &Arc<Refusal
     let pauses = Detector::start(config.request_timeout()).context("start the pause detector")?;
     let descriptors = descriptors::limit().saturating_sub(descriptors::RESERVED);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
+    // Under a very low limit, the peers' slots reach into the reserve, so that some are left for the clients.
+    let descriptors = descriptors - ListenLimits::PEER_CONNECTIONS.min(descriptors / 2);
     let mut admission = admission::Limits::of(plan);
     admission.refusals = refusals.clone();
     // A transaction without nesting may always have `--max-txn-ops` in each of its three lists.
@@ -51,8 +54,7 @@ pub(super) fn listen_limits(config: &Config, plan: &Plan, refusals: &Arc<Refusal
         connections_max,
         // One address may use three quarters of the descriptors. If memory allows fewer connections than that, one
         // address may use all but `CONNECTIONS_RESERVED`, because all clients may come through one proxy.
-        connections_per_address: (descriptors - descriptors / 4)
-            .min(connections_max.saturating_sub(CONNECTIONS_RESERVED)),
+        connections_per_address: (descriptors - descriptors / 4).min(admission.connections_max()),
         admission,
         pauses: Some(pauses),
         ..Default::default()
