@@ -40,7 +40,7 @@ pub async fn connect(url: &Url, address: Option<IpAddr>, timeout: Duration) -> R
                 Some(address) => TcpStream::connect((address, url.port)).await,
                 None => {
                     let deadline = tokio::time::Instant::now() + timeout;
-                    tcp::connect(&Resolver::System, host, url.port, None, deadline).await
+                    tcp::connect(&Resolver::System, host, url.port, tcp::Options::default(), deadline).await
                 }
             };
             let stream = stream.map_err(DialError::Socket)?;

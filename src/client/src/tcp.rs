@@ -15,6 +15,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -45,31 +46,41 @@ impl Resolver {
     }
 }
 
-/// Connects to a host before `deadline`. `from`: the address of this member that the host sees, where it can.
+/// What must be set before a connection opens.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// The local address that the host sees, where it can.
+    pub from: Option<IpAddr>,
+    /// The most bytes of data in one packet, in both directions.
+    pub segment_bytes_max: Option<u32>,
+}
+
+/// Connects to a host before `deadline`.
 pub async fn connect(
     names: &Resolver,
     host: &str,
     port: u16,
-    from: Option<IpAddr>,
+    options: Options,
     deadline: Instant,
 ) -> io::Result<TcpStream> {
     let addresses = timeout_at(deadline, names.addresses(host, port)).await;
     let addresses = addresses.unwrap_or_else(|_| Err(timed_out()))?;
-    race(addresses, from, HEAD_START, deadline).await
+    race(addresses, options, HEAD_START, deadline).await
 }
 
-async fn open(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
-    match from.filter(|from| from.is_ipv4() == address.is_ipv4()) {
-        None => TcpStream::connect(address).await,
-        Some(from) => {
-            let socket = match from {
-                IpAddr::V4(_) => TcpSocket::new_v4()?,
-                IpAddr::V6(_) => TcpSocket::new_v6()?,
-            };
-            socket.bind(SocketAddr::new(from, 0))?;
-            socket.connect(address).await
-        }
+async fn open(address: SocketAddr, options: Options) -> io::Result<TcpStream> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    if let Some(from) = options.from.filter(|from| from.is_ipv4() == address.is_ipv4()) {
+        socket.bind(SocketAddr::new(from, 0))?;
     }
+    if let Some(bytes) = options.segment_bytes_max {
+        // Some systems refuse it before the connection is open. Then the kernel's size is better than no connection.
+        let _ = SockRef::from(&socket).set_tcp_mss(bytes);
+    }
+    socket.connect(address).await
 }
 
 fn timed_out() -> io::Error {
@@ -80,7 +91,7 @@ fn timed_out() -> io::Error {
 /// address.
 async fn race(
     addresses: Vec<SocketAddr>,
-    from: Option<IpAddr>,
+    options: Options,
     head_start: Duration,
     deadline: Instant,
 ) -> io::Result<TcpStream> {
@@ -89,10 +100,10 @@ async fn race(
         .into_iter()
         .partition(|address| Some(address.is_ipv4()) == family);
     if other.is_empty() {
-        return connect_sequentially(&first, from, deadline).await;
+        return connect_sequentially(&first, options, deadline).await;
     }
-    let mut first = pin!(connect_sequentially(&first, from, deadline));
-    let mut other = pin!(connect_sequentially(&other, from, deadline));
+    let mut first = pin!(connect_sequentially(&first, options, deadline));
+    let mut other = pin!(connect_sequentially(&other, options, deadline));
     let failed = tokio::select! {
         biased;
         connected = &mut first => Some(connected),
@@ -116,11 +127,7 @@ async fn race(
     other.await.map_err(|_| failed)
 }
 
-async fn connect_sequentially(
-    addresses: &[SocketAddr],
-    from: Option<IpAddr>,
-    deadline: Instant,
-) -> io::Result<TcpStream> {
+async fn connect_sequentially(addresses: &[SocketAddr], options: Options, deadline: Instant) -> io::Result<TcpStream> {
     let mut failed = None;
     for (tried, address) in addresses.iter().enumerate() {
         let now = Instant::now();
@@ -130,7 +137,7 @@ async fn connect_sequentially(
         }
         let untried = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
         let share = (left / untried).max(SHARE_MIN).min(left);
-        let connected = timeout_at(now + share, open(*address, from)).await;
+        let connected = timeout_at(now + share, open(*address, options)).await;
         match connected.unwrap_or_else(|_| Err(timed_out())) {
             Ok(stream) => return Ok(stream),
             Err(error) => failed = failed.or(Some(error)),
@@ -179,7 +186,7 @@ mod tests {
     async fn connect_to(addresses: &[SocketAddr], timeout: Duration) -> io::Result<SocketAddr> {
         let table = HashMap::from([("peer".to_owned(), addresses.to_vec())]);
         let names = Resolver::Table(Arc::new(table));
-        let stream = connect(&names, "peer", 1, None, Instant::now() + timeout).await?;
+        let stream = connect(&names, "peer", 1, Options::default(), Instant::now() + timeout).await?;
         stream.peer_addr()
     }
 
@@ -207,7 +214,13 @@ mod tests {
         let good = listener.local_addr().unwrap();
         assert_eq!(connect_to(&[dropped.address, good], LONG).await.unwrap(), good);
         // The second family starts at once if the first one has failed. This head start would use up all the time.
-        let connected = race(vec![refusing("[::1]:0"), good], None, LONG, Instant::now() + LONG).await;
+        let connected = race(
+            vec![refusing("[::1]:0"), good],
+            Options::default(),
+            LONG,
+            Instant::now() + LONG,
+        )
+        .await;
         assert_eq!(connected.unwrap().peer_addr().unwrap(), good);
     }
 

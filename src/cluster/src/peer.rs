@@ -5,7 +5,7 @@
 //!                     └─► snapshot, on a connection of its own
 //! ```
 //!
-//! * [`dial`] — opens every connection to a peer;
+//! * [`dial`] — opens every connection to a peer; `packet_size` — with smaller packets after a stall;
 //! * [`link`] — keeps links to all other members open: the network that consensus uses;
 //! * [`outgoing_lane`] — one lane of a link, on the requesting side; `outgoing_connection` — one connection of a lane;
 //! * [`send_snapshot`], [`receive_snapshot`] — transfer of a snapshot; `snapshot_slot` — one at a time;
@@ -24,6 +24,7 @@ pub mod link;
 pub mod local_member;
 mod outgoing_connection;
 pub mod outgoing_lane;
+mod packet_size;
 mod protocol;
 pub mod receive_snapshot;
 mod responder;

@@ -11,6 +11,7 @@
 //! * [`exec`]: replaces this process without losing a signal.
 //! * [`signals`]: the signals that this process ignores.
 //! * [`systemd`]: the sockets for notifications and for the journal.
+//! * [`tcp`]: a limit on the time that sent bytes stay unacknowledged.
 //! * [`nss`]: host name lookups of statically linked programs.
 //! * `dns`: SRV records, the names of an address, and whether a name really has none.
 //!
@@ -37,6 +38,7 @@ pub mod other_process;
 pub mod process;
 pub mod signals;
 pub mod systemd;
+pub mod tcp;
 pub mod thread;
 pub mod usage;
 

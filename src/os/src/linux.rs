@@ -112,6 +112,10 @@ pub fn thread_priority() -> Option<Priority> {
     getpriority_process(Some(gettid())).ok().map(Priority::Nice)
 }
 
+pub fn limit_unacknowledged_time(socket: std::os::fd::BorrowedFd<'_>, limit: std::time::Duration) -> io::Result<()> {
+    socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(limit))
+}
+
 pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name)
 }

@@ -95,6 +95,10 @@ pub fn is_background(_thread: ThreadId) -> bool {
     false
 }
 
+pub fn limit_unacknowledged_time(_: std::os::fd::BorrowedFd<'_>, _: Duration) -> io::Result<()> {
+    unsupported("a limit on unacknowledged bytes")
+}
+
 pub fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
     unsupported("an abstract socket")
 }

@@ -37,8 +37,6 @@ pub enum Trouble {
     /// It stops, is removed, or is quarantined.
     Leaving,
     LogHangs,
-    /// Voters that its quorum needs respond to heartbeats, but get no entries, as when only large packets are lost.
-    EntriesDoNotArrive,
     /// Apply is far behind the commits. The leader needs it for leases and for the clock of the v2 keys.
     ApplyLags,
     /// Its memory for unsynced entries or pending rows is used up.
@@ -56,7 +54,7 @@ pub struct Voter {
     pub log: LogSpeed,
     /// It applies the committed entries in time.
     pub applies: bool,
-    /// It is quarantined, its own entries did not arrive when it led, or its store is full or can't keep up.
+    /// It is quarantined, or its store is full or can't keep up.
     pub is_unfit: bool,
     /// The last entry that it has synced.
     pub matched: u64,
@@ -149,10 +147,6 @@ impl Facts {
         let voter = &self.voters[&target];
         match trouble {
             Trouble::Leaving | Trouble::LogHangs => true,
-            // The leader votes for no shorter log.
-            Trouble::EntriesDoNotArrive => {
-                !voter.is_unfit && self.is_quorum(|id, _| id != self.leader && self.are_linked(target, id))
-            }
             Trouble::ApplyLags => voter.is_sound(),
             // A slow leader paces the writes. Without that, all slow members would fall behind.
             Trouble::DiskTooSlow => {
@@ -302,9 +296,6 @@ impl fmt::Display for Reason {
             Self::Trouble(Trouble::ApplyLags) => "this member applies the entries too slowly",
             Self::Trouble(Trouble::DiskTooSlow) => "this member's disk can't keep up with the writes",
             Self::Trouble(Trouble::DiskFull) => "this member's disk is full",
-            Self::Trouble(Trouble::EntriesDoNotArrive) => {
-                "this leader's heartbeats arrive, but its entries don't (check the MTU)"
-            }
             Self::ServesMore => "another voter reaches more members than this leader",
             Self::StallsLess => "this leader is short of CPU or loses packets",
             Self::HigherPriority => "a voter with a higher priority has caught up",

@@ -11,8 +11,6 @@
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
 //! * [`leader_review`] — hands over when another voter should lead, by what [`voter_probes`] and [`link_survey`] have
 //!   found, and after [`handover_delay`]; [`leader_transfer`] — transfers leadership;
-//!   [`abdication`] — keeps a member whose entries did not arrive from leading again;
-//!   [`large_probe`] — finds links that lose only large packets;
 //! * [`quorum_warnings`] — logs when and why no write can commit;
 //! * [`membership`] — makes raft's voters follow the members table; [`voters`] — who has a vote by now;
 //! * [`follower_progress`] — how far other members' logs are; [`lag`] — the same as a time;
@@ -26,7 +24,6 @@
 //! * [`v2_ticks`] — advances the clock of the v2 keys;
 //! * [`log_purge`] — purges the log.
 
-mod abdication;
 mod append_entries;
 mod copied_files;
 mod election_timer;
@@ -36,7 +33,6 @@ mod handover_delay;
 mod hash;
 pub mod inspect;
 mod lag;
-mod large_probe;
 mod leader_exit;
 mod leader_review;
 mod leader_tracking;
@@ -72,7 +68,6 @@ use crate::peer::clocks::Clocks;
 use crate::peer::exits::PeerExits;
 use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::purge_holds::PurgeHolds;
-use crate::peer::transfers::Transfers;
 use crate::priorities::Priorities;
 use crate::proposer::{ProposeError, Proposed, Proposer};
 use crate::read_index::Barrier;
@@ -214,9 +209,6 @@ pub(crate) struct Shared {
     pub inspector: std::sync::OnceLock<inspect::Inspector>,
     /// The log entries that a purge must leave.
     pub holds: PurgeHolds,
-    pub transfers: Transfers,
-    /// See [`abdication`].
-    pub has_abdicated: watch::Sender<bool>,
     /// This member waits for a copy of the leader's data.
     pub resync_request: resync::ResyncRequest,
     /// The voters that have to stop.

@@ -101,8 +101,6 @@ pub struct Proposer {
     handed_over_bytes: AtomicUsize,
     /// When a batch last had to wait for this member's log.
     held_up_at: Mutex<Option<Instant>>,
-    /// Forwarded batches have waited for a second or more without any response.
-    pub(crate) forwarding_stalls: AtomicBool,
     pub(crate) apply_clock: Arc<ApplyClock>,
 }
 
@@ -156,7 +154,6 @@ impl Proposer {
             failed: AtomicU64::new(0),
             handed_over_bytes: AtomicUsize::new(0),
             held_up_at: Mutex::default(),
-            forwarding_stalls: AtomicBool::new(false),
         }
     }
 

@@ -69,6 +69,24 @@ fn clients_take_no_slot_of_a_peer() {
     assert!(!cluster[1].log().contains("can't dial a peer"));
 }
 
+#[test]
+fn a_link_that_loses_large_packets_is_reopened_with_smaller_ones() {
+    requires!(Procfs);
+    let mut cluster = members(2).with_links().start();
+    let leader = cluster.wait_leader();
+    let follower = others(&cluster, leader)[0];
+    // The first size is enough for the entries, and only the second one for the forwarded writes.
+    for (from, to, bytes) in [(leader, follower, 1300), (follower, leader, 600)] {
+        cluster
+            .links()
+            .set(from, to, |fault| fault.segment_bytes_max = Some(bytes));
+    }
+    let client = cluster.client_of(&[follower]).within(LIMIT);
+    wait_for(async move { client.put("large", vec![b'x'; 5000]).await.unwrap() });
+    assert!(cluster[follower].log().contains(r#""segment_bytes_max":536"#));
+    cluster.wait_equal();
+}
+
 /// The election timeout for the longest request, which also sets the request timeout. On a busy machine, the members need
 /// several seconds to copy and sync 68 MiB.
 const ELECTION_MS: u32 = 5000;

@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -60,6 +61,8 @@ pub struct Fault {
     pub bytes_per_s: Option<u32>,
     /// On average one of so many reads from the socket has a random bit flipped.
     pub flips_one_in: Option<u32>,
+    /// As with a wrong MTU, a connection stalls for good at a packet with more bytes of data.
+    pub segment_bytes_max: Option<usize>,
 }
 
 /// All proxies of a cluster. They stop when this is dropped.
@@ -327,10 +330,28 @@ impl Shared {
         };
         let _ = stream.set_nodelay(true);
         let _ = onward.set_nodelay(true);
+        // The dialler announces it for both directions.
+        let segment_bytes = SockRef::from(&stream)
+            .tcp_mss()
+            .map_or(usize::MAX, |bytes| bytes as usize);
         let (from_dialler, mut to_dialler) = stream.into_split();
         let (from_member, mut to_member) = onward.into_split();
-        let there = pump::pump(&from_dialler, &mut to_member, &forth, lines[0].subscribe(), resets[0]);
-        let here = pump::pump(&from_member, &mut to_dialler, &back, lines[1].subscribe(), resets[1]);
+        let there = pump::pump(
+            &from_dialler,
+            &mut to_member,
+            &forth,
+            lines[0].subscribe(),
+            resets[0],
+            segment_bytes,
+        );
+        let here = pump::pump(
+            &from_member,
+            &mut to_dialler,
+            &back,
+            lines[1].subscribe(),
+            resets[1],
+            segment_bytes,
+        );
         if !both(there, here).await {
             reset(from_dialler.as_ref());
             reset(from_member.as_ref());

@@ -38,6 +38,8 @@ use quorate_config::{Config, SET_MEMBER_LOCAL_ADDR};
 
 use quorate_types::Url;
 
+use super::packet_size::{PacketSize, PacketSizes};
+
 /// How long connecting and the TLS handshake may take together.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The kernel probes a connection after this much silence, and repeats the probe at this interval.
@@ -59,6 +61,23 @@ pub struct Dialer {
     /// The address that peers see, with the feature gate `SetMemberLocalAddr`.
     from: Option<IpAddr>,
     timeout: Duration,
+    packet_sizes: Arc<PacketSizes>,
+    /// See [`Self::with_stall_timeout`].
+    stall_timeout: Option<Duration>,
+}
+
+/// The way that a connection takes to a peer.
+pub struct Path {
+    url: Url,
+    pub(super) packet_size: PacketSize,
+    sizes: Arc<PacketSizes>,
+}
+
+impl Path {
+    /// Records that the connection has stalled, so that the next one has other packets.
+    pub fn stalled(&self) {
+        self.sizes.stalled(&self.url, self.packet_size);
+    }
 }
 
 impl Dialer {
@@ -93,6 +112,8 @@ impl Dialer {
             names: Resolver::System,
             from: local_address(config),
             timeout: DIAL_TIMEOUT,
+            packet_sizes: Arc::default(),
+            stall_timeout: None,
         })
     }
 
@@ -112,23 +133,47 @@ impl Dialer {
         Self { timeout, ..self }
     }
 
+    /// Lets the kernel end a connection whose bytes have not been acknowledged for this long.
+    pub(super) fn with_stall_timeout(self, timeout: Duration) -> Self {
+        let stall_timeout = Some(timeout);
+        Self { stall_timeout, ..self }
+    }
+
     /// Connects to a peer URL without ALPN. That fits HTTP/1.1, and Quorate's peer ports, which detect the protocol.
     /// Verifies the certificate if the URL is https. Fails within [`DIAL_TIMEOUT`].
     pub async fn dial(&self, url: &Url) -> io::Result<Box<dyn PeerStream>> {
-        self.dial_for(url, Alpn::None).await
+        Ok(self.dial_for(url, Alpn::None).await?.0)
     }
 
-    /// Like [`Self::dial`], with an ALPN protocol: [`Alpn::H2`] for gRPC.
-    pub async fn dial_for(&self, url: &Url, alpn: Alpn) -> io::Result<Box<dyn PeerStream>> {
-        let dialled = async { self.handshake(url, alpn, self.socket(url).await?).await };
-        let dialled = tokio::time::timeout(self.timeout, dialled).await;
-        let dialled = dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        dialled.map_err(|error| failed(url, &error))
+    /// Like [`Self::dial`], with an ALPN protocol: [`Alpn::H2`] for gRPC. The caller reports a later stall to the path.
+    pub async fn dial_for(&self, url: &Url, alpn: Alpn) -> io::Result<(Box<dyn PeerStream>, Path)> {
+        let deadline = Instant::now() + self.timeout;
+        let path = Path {
+            url: url.clone(),
+            packet_size: self.packet_sizes.of(url),
+            sizes: self.packet_sizes.clone(),
+        };
+        let socket = self.socket(url, path.packet_size).await.map_err(|error| {
+            self.packet_sizes.unreachable(url);
+            failed(url, &error)
+        })?;
+        match tokio::time::timeout_at(deadline, self.handshake(url, alpn, socket)).await {
+            Ok(stream) => Ok((stream.map_err(|error| failed(url, &error))?, path)),
+            Err(_) => {
+                // Certificates fill whole packets.
+                path.stalled();
+                Err(failed(url, &io::ErrorKind::TimedOut.into()))
+            }
+        }
     }
 
-    /// Opens an HTTP/1.1 connection. The caller sets the deadline.
+    /// Opens an HTTP/1.1 connection. The caller sets the deadline. It has the smallest packets, because such requests
+    /// are rare and short, and some are made only once.
     pub async fn open_http(&self, url: &Url) -> Result<Connection, HttpError> {
-        let dialled = async { self.handshake(url, Alpn::None, self.socket(url).await?).await };
+        let dialled = async {
+            self.handshake(url, Alpn::None, self.socket(url, PacketSize::Smallest).await?)
+                .await
+        };
         let stream = dialled
             .await
             .map_err(|error| HttpError::connect(url, explain(&error)))?;
@@ -152,7 +197,11 @@ impl Dialer {
         let handshake = async {
             let tls = self.tls.get_or_try_init(load_default).await?;
             let stream = tls
-                .connect(server_name(url), Alpn::None, self.socket(url).await?)
+                .connect(
+                    server_name(url),
+                    Alpn::None,
+                    self.socket(url, PacketSize::Smallest).await?,
+                )
                 .await?;
             let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             leaf.cloned().ok_or_else(|| io::Error::other("it has no certificate"))
@@ -160,16 +209,23 @@ impl Dialer {
         tokio::time::timeout(self.timeout, handshake).await?
     }
 
-    async fn socket(&self, url: &Url) -> io::Result<Box<dyn PeerStream>> {
+    async fn socket(&self, url: &Url, packet_size: PacketSize) -> io::Result<Box<dyn PeerStream>> {
         if url.scheme.is_unix() {
             return Ok(Box::new(UnixStream::connect(&url.host).await?));
         }
         let deadline = Instant::now() + self.timeout;
-        let stream = tcp::connect(&self.names, &url.host, url.port, self.from, deadline).await?;
+        let options = tcp::Options {
+            from: self.from,
+            segment_bytes_max: packet_size.segment_bytes_max(),
+        };
+        let stream = tcp::connect(&self.names, &url.host, url.port, options, deadline).await?;
         // Errors are ignored, because these options can be set unless the connection is already dead.
         let _ = stream.set_nodelay(true);
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+        if let Some(timeout) = self.stall_timeout {
+            let _ = quorate_os::tcp::limit_unacknowledged_time(&stream, timeout);
+        }
         Ok(Box::new(stream))
     }
 

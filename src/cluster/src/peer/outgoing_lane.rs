@@ -11,9 +11,10 @@
 //! on a connection that it opened itself ([`reverse_requests`](super::reverse_requests)).
 //!
 //! A lost connection is dialled again at once, at the same URL. If that URL now refuses, and the peer's own connections
-//! have closed too, the lane reports that the peer has exited.
+//! have closed too, the lane reports that the peer has exited. After a timeout, the next connection has
+//! [smaller packets](super::packet_size).
 
-use super::dial::Dialer;
+use super::dial::{Dialer, Path};
 use super::local_member::LocalMember;
 use super::outgoing_connection::{Call, CheckedSession, Session, SessionEnd, SessionOptions};
 use parking_lot::Mutex;
@@ -28,7 +29,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 /// Pause before the next connection attempt. It doubles after each failure, up to the maximum.
@@ -77,6 +77,14 @@ impl CallSender {
     fn close(&self, reason: String) {
         *self.open.lock() = Err(reason);
     }
+}
+
+type Dialled = (CheckedSession, Path);
+
+enum Connection {
+    Dialled(Dialled),
+    /// The peer has opened it, and has chosen its packets.
+    Reverse(CheckedSession),
 }
 
 /// Keeps one lane to a peer open.
@@ -174,17 +182,21 @@ impl Lane {
 
     /// Opens one connection and uses it until it ends. Each attempt uses the next URL of the peer.
     async fn session(&mut self, attempt: &mut usize) -> SessionEnd {
-        let session = match self.connect(attempt).await {
-            Ok(session) => session,
+        let dialled = match self.connect(attempt).await {
+            Ok(Connection::Dialled(dialled)) => Ok(dialled),
+            Ok(Connection::Reverse(session)) => self.run_reverse(attempt, session).await,
+            Err(ended) => Err(ended),
+        };
+        let (session, path) = match dialled {
+            Ok(dialled) => dialled,
             Err(ended) => return ended,
         };
-        let session = match session.replaced() {
-            None => session,
-            Some(replaced) => match self.run_reverse(attempt, session, &replaced).await {
-                Ok(dialled) => dialled,
-                Err(ended) => return ended,
-            },
-        };
+        if let Some(segment_bytes_max) = path.packet_size.segment_bytes_max() {
+            info!(
+                peer = format_args!("{:x}", self.to),
+                segment_bytes_max, "a connection to a peer has stalled; using smaller packets in case the MTU is wrong"
+            );
+        }
         let queue = self.open();
         *self.up_since.lock() = Some(Instant::now());
         // A peer counts as active while its control lane is open, as in
@@ -197,7 +209,11 @@ impl Lane {
             );
             self.metrics.link_up(self.local.member)
         });
-        session.run(queue).await
+        let ended = session.run(queue).await;
+        if matches!(ended, SessionEnd::TimedOut) {
+            path.stalled();
+        }
+        ended
     }
 
     fn session_options(&self) -> SessionOptions<'_> {
@@ -217,12 +233,8 @@ impl Lane {
 
     /// Sends requests on a connection that the peer opened, until the peer can be dialled. Meanwhile the peer does not
     /// count as connected: other members can't dial it either, and a member that all can reach should lead.
-    async fn run_reverse(
-        &mut self,
-        attempt: &mut usize,
-        session: CheckedSession,
-        replaced: &CancellationToken,
-    ) -> Result<CheckedSession, SessionEnd> {
+    async fn run_reverse(&mut self, attempt: &mut usize, session: CheckedSession) -> Result<Dialled, SessionEnd> {
+        let replaced = session.replaced().unwrap_or_default();
         if self.kind == peer::Lane::Control {
             info!(
                 peer = format_args!("{:x}", self.to),
@@ -247,13 +259,13 @@ impl Lane {
         Ok(dialled)
     }
 
-    async fn connect(&mut self, attempt: &mut usize) -> Result<CheckedSession, SessionEnd> {
+    async fn connect(&mut self, attempt: &mut usize) -> Result<Connection, SessionEnd> {
         let offers = self.local.port.offers.clone();
         let to = self.to;
         let kind = self.kind;
         let offered = tokio::select! {
             dialled = self.dial(attempt) => match dialled {
-                Ok(session) => return Ok(session),
+                Ok(dialled) => return Ok(Connection::Dialled(dialled)),
                 Err(ended @ SessionEnd::Refused(_)) => return Err(ended),
                 Err(ended) => offers.take(to, kind).ok_or(ended)?,
             },
@@ -261,14 +273,14 @@ impl Lane {
         };
         let session = Session::reverse(offered, self.session_options());
         let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, session.greet(self.local.hello(to))).await;
-        welcomed.unwrap_or(Err(SessionEnd::TimedOut))
+        welcomed.unwrap_or(Err(SessionEnd::TimedOut)).map(Connection::Reverse)
     }
 
-    async fn dial(&mut self, attempt: &mut usize) -> Result<CheckedSession, SessionEnd> {
+    async fn dial(&mut self, attempt: &mut usize) -> Result<Dialled, SessionEnd> {
         self.urls.mark_unchanged();
         *attempt += 1;
         let url = self.url(*attempt).ok_or(SessionEnd::NoUrl)?;
-        let io = self.dialer.dial_for(&url, Alpn::H2).await?;
+        let (io, path) = self.dialer.dial_for(&url, Alpn::H2).await?;
         let welcomed = async {
             let (session, calls) = Session::open(io, self.session_options()).await?;
             let mut session = session.greet(self.local.hello(self.to)).await?;
@@ -277,8 +289,10 @@ impl Lane {
             Ok(session)
         };
         let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, welcomed).await;
-        welcomed
-            .unwrap_or(Err(SessionEnd::TimedOut))
-            .map_err(|ended| ended.before_welcome(&url))
+        let welcomed = welcomed.unwrap_or_else(|_| {
+            path.stalled();
+            Err(SessionEnd::TimedOut)
+        });
+        Ok((welcomed.map_err(|ended| ended.before_welcome(&url))?, path))
     }
 }

@@ -1,7 +1,7 @@
 //! Sends a snapshot to a peer, on a connection of its own. It is read as the peer receives it, at a limited rate,
 //! because both members serve requests meanwhile. The store defines its format (`backend/snapshot_format`).
 
-use super::dial::{Dialer, PeerStream};
+use super::dial::{Dialer, Path, PeerStream};
 use super::frames::{self, Reader};
 use super::protocol::{self, SNAPSHOT_PATH};
 use super::transfer_priority::{Urgency, watch_backlog};
@@ -13,6 +13,7 @@ use quorate_runtime::tls::Alpn;
 use quorate_telemetry::metrics::peers::Peer;
 use quorate_types::Url;
 use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body, snapshot_response};
+use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,6 +35,10 @@ const BURST: Duration = Duration::from_millis(20);
 
 /// A transfer fails after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A transfer fails if the peer's kernel acknowledges no bytes for this long. A small snapshot fits into the buffers, so
+/// only this tells that its packets are lost.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the peer may take to verify, sync and install the snapshot after it has received everything.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -73,11 +78,16 @@ impl SnapshotSender {
         let SnapshotData::Image(image) = snapshot.snapshot else {
             return Err(unreachable("the snapshot is not this member's own".to_owned()));
         };
-        let io = self.dial().await.map_err(unreachable)?;
+        let (io, path) = self.dial().await.map_err(unreachable)?;
         let lost = |_| PeerError::Lost { to };
         let (_, connection, response, mut stream) = protocol::open_call(io, SNAPSHOT_PATH).await.map_err(lost)?;
         // The task ends when the stream's handles are dropped or the peer closes the connection.
-        let driver = tokio::spawn(async move { drop(connection.await) });
+        let driver = tokio::spawn(async move {
+            let has_timed_out = |error: h2::Error| error.get_io().is_some_and(|io| io.kind() == ErrorKind::TimedOut);
+            if connection.await.is_err_and(has_timed_out) {
+                path.stalled();
+            }
+        });
         let _end = AbortOnDropHandle::new(driver);
 
         let begun = Instant::now();
@@ -168,11 +178,12 @@ impl SnapshotSender {
     }
 
     /// Connects to the first peer URL that responds.
-    async fn dial(&self) -> Result<Box<dyn PeerStream>, String> {
+    async fn dial(&self) -> Result<(Box<dyn PeerStream>, Path), String> {
+        let dialer = self.dialer.clone().with_stall_timeout(ACKNOWLEDGE_TIMEOUT);
         let mut reason = "no peer URL is known".to_owned();
         for url in &self.urls {
-            match self.dialer.dial_for(url, Alpn::H2).await {
-                Ok(io) => return Ok(io),
+            match dialer.dial_for(url, Alpn::H2).await {
+                Ok(dialled) => return Ok(dialled),
                 Err(error) => reason = error.to_string(),
             }
         }

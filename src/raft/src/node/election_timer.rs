@@ -7,8 +7,8 @@
 //!   a vote given or requested ── measured time of an election, plus 3/8 to 5/8 of a timeout ──► the next campaign
 //! ```
 //!
-//! A voter waits another quarter of a timeout if one with a higher priority can campaign, and two more timeouts if it
-//! has [abdicated](super::abdication). [`leader_exit`] campaigns earlier if the leader's process has ended.
+//! A voter waits another quarter of a timeout if one with a higher priority can campaign. [`leader_exit`] campaigns
+//! earlier if the leader's process has ended.
 //!
 //! [`leader_exit`]: super::leader_exit
 //!
@@ -82,9 +82,7 @@ impl Shared {
             return over;
         };
         let goes_first = |id: &u64| *id != contact.leader && self.priorities.is_preferred(*id);
-        let precedence = if *self.has_abdicated.borrow() {
-            self.election_timeout * 2
-        } else if voters.iter().any(goes_first) {
+        let precedence = if voters.iter().any(goes_first) {
             self.election_timeout / 4
         } else {
             Duration::ZERO

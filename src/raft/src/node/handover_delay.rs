@@ -71,7 +71,7 @@ impl HandoverDelay {
 fn first_delay(reason: Reason, election_timeout: Duration) -> Duration {
     match reason {
         Reason::Trouble(Trouble::Leaving | Trouble::LogHangs) => election_timeout / 10,
-        Reason::Trouble(Trouble::DiskTooSlow | Trouble::EntriesDoNotArrive) => election_timeout / 2,
+        Reason::Trouble(Trouble::DiskTooSlow) => election_timeout / 2,
         // The voters notice a lost member, or finish a long apply, at slightly different times.
         Reason::Trouble(Trouble::ApplyLags) | Reason::ServesMore => election_timeout,
         // By then the others have reported whether their disks are full too.

@@ -62,10 +62,6 @@ impl Shared {
     /// Campaigns until an election begins, or until the leader sends a message.
     async fn replace(&self, contact: LastLeaderContact) -> Result<(), Fatal<TypeConfig>> {
         self.end_lease(contact).await?;
-        if *self.has_abdicated.borrow() {
-            // This member votes, and leaves its own campaign to `election_timer`.
-            return Ok(());
-        }
         let own = self.priorities.own_rank();
         let goes_first = |id: &u64| *id != contact.leader && self.priorities.rank_of(*id) > own;
         let ahead = self.voters().into_iter().filter(goes_first).count();

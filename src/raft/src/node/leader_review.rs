@@ -103,9 +103,6 @@ impl Shared {
         if self.log.stuck_for() > self.hang_time() {
             return Some(Trouble::LogHangs);
         }
-        if self.do_entries_fail_to_arrive() {
-            return Some(Trouble::EntriesDoNotArrive);
-        }
         // All keepalives wait until a new leader has applied its first entry, and have waited for the election already.
         let apply_lag_max = if *self.leading.borrow() {
             self.election_timeout * APPLY_LAG_ELECTIONS
@@ -130,10 +127,7 @@ impl Shared {
         } else {
             warn!(%member, "{reason}; transferring leadership");
         }
-        match reason {
-            Reason::Trouble(Trouble::EntriesDoNotArrive) => self.abdicate(target).await,
-            _ => self.transfer_if_caught_up(target).await,
-        }
+        self.transfer_if_caught_up(target).await;
         // With a hanging disk, this member does not learn who has won. But it has begun to vote.
         if self.voted.term() == term {
             warn!(%member, "the voter did not take over leadership; retrying later");

@@ -25,9 +25,6 @@ const TARGET_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often the target's progress is checked while it catches up.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A leader that has abdicated stays out of the election for this many election timeouts, because it would win.
-const ABDICATION_ELECTIONS: u32 = 4;
-
 /// Why leadership was not transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
@@ -157,7 +154,7 @@ impl Shared {
             if !self.wait_for_whole_log(target, target_timeout).await && !later.is_empty() {
                 continue;
             }
-            if self.begin_transfer(target, self.election_timeout).await.is_err() {
+            if self.begin_transfer(target).await.is_err() {
                 return;
             }
             let _ = timeout(
@@ -174,22 +171,9 @@ impl Shared {
         let mut leadership = self.view.leadership.subscribe();
         let _attempt = self.begin_attempt().await;
         let limit = self.election_timeout / 2 + self.takeover_time(target);
-        if self.wait_for_whole_log(target, limit).await
-            && self.begin_transfer(target, self.election_timeout).await.is_ok()
-        {
+        if self.wait_for_whole_log(target, limit).await && self.begin_transfer(target).await.is_ok() {
             let elsewhere = wait_for_other_leader(&mut leadership, self.identity.member);
             let _ = timeout(self.election_timeout + limit, elsewhere).await;
-        }
-    }
-
-    /// Gives up leadership even if no voter has the whole log. The target then refuses the transfer, but the heartbeats
-    /// end, so the others elect one of themselves.
-    pub(super) async fn abdicate(&self, target: u64) {
-        self.has_abdicated.send_replace(true);
-        let mut leadership = self.view.leadership.subscribe();
-        let patience = self.election_timeout * ABDICATION_ELECTIONS;
-        if self.begin_transfer(target, patience).await.is_ok() {
-            let _ = timeout(patience, wait_for_other_leader(&mut leadership, self.identity.member)).await;
         }
     }
 
@@ -214,11 +198,11 @@ impl Shared {
         }
     }
 
-    /// This member campaigns itself if the others have begun no election after `patience`.
-    async fn begin_transfer(&self, target: u64, patience: Duration) -> Result<(), Fatal<TypeConfig>> {
+    /// This member campaigns itself if the others have begun no election after an election timeout.
+    async fn begin_transfer(&self, target: u64) -> Result<(), Fatal<TypeConfig>> {
         info!(target = format_args!("{target:x}"), "transferring leadership");
         let term = self.view.leadership.borrow().term;
-        let deadline = Instant::now() + patience + self.takeover_time(target);
+        let deadline = Instant::now() + self.election_timeout + self.takeover_time(target);
         self.last_transfer.lock().get_or_insert(Transfer { term, deadline });
         self.raft.trigger().transfer_leader(target).await
     }

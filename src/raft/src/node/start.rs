@@ -2,8 +2,8 @@
 
 use super::leader_tracking::{self, wait_for_exit};
 use super::{
-    LeaderView, Node, NodeIdentity, Options, Shared, abdication, copied_files, election_timer, leader_exit,
-    leader_review, lease_checkpoints, lease_expiry, link_survey, log_purge, membership, quorum_warnings, v2_ticks,
+    LeaderView, Node, NodeIdentity, Options, Shared, copied_files, election_timer, leader_exit, leader_review,
+    lease_checkpoints, lease_expiry, link_survey, log_purge, membership, quorum_warnings, v2_ticks,
 };
 use crate::divergence::OwnLog;
 use crate::handle::RoleWatch;
@@ -214,7 +214,7 @@ impl Node {
             member,
             network: network.clone(),
             holds: holds.clone(),
-            transfers: transfers.clone(),
+            transfers,
             priorities: priorities.clone(),
             timings: log.timings(),
             log: log.clone(),
@@ -257,8 +257,6 @@ impl Node {
             hashing: Arc::default(),
             inspector: Default::default(),
             holds: holds.clone(),
-            transfers,
-            has_abdicated: watch::Sender::new(false),
             resync_request: Default::default(),
             stop_requests: Default::default(),
             quarantined: AtomicBool::new(false),
@@ -323,7 +321,6 @@ impl Node {
         tasks.push(runtime::spawn(shared.clone().watch_removal()));
         tasks.push(runtime::spawn(leader_review::run(shared.clone(), options.heartbeat)));
         tasks.push(runtime::spawn(leader_exit::run(shared.clone())));
-        tasks.push(runtime::spawn(abdication::run(shared.clone())));
         tasks.push(runtime::spawn(link_survey::run(shared.clone())));
         tasks.push(runtime::spawn(quorum_warnings::run(
             shared.clone(),

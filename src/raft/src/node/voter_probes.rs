@@ -3,7 +3,6 @@
 
 use super::Shared;
 use super::lag::Lag;
-use super::large_probe::{self, LargeProbe};
 use crate::leader_policy::{Facts, Link, LinkState, LogSpeed, Stalls, Trouble, Voter};
 use crate::peer::{Lane, Reply, Request, Response};
 use quorate_types::MemberId;
@@ -31,10 +30,6 @@ pub(super) type Observations = BTreeMap<u64, Observation>;
 pub(super) struct Observation {
     synced: Lag,
     applied: Lag,
-    /// Its last synced entry, and since when it has lacked the next one or a large probe, although its disk is idle.
-    stuck: Option<(u64, Instant)>,
-    large_probe: Option<LargeProbe>,
-    large_probed_at: Option<Instant>,
     probed_at: Option<Instant>,
     reply: Option<Reply>,
     /// The last one, unless the voter has stopped responding.
@@ -46,9 +41,6 @@ impl Observation {
         Self {
             synced: Lag::new(committed),
             applied: Lag::new(committed),
-            stuck: None,
-            large_probe: None,
-            large_probed_at: None,
             probed_at: None,
             reply: None,
             response: None,
@@ -71,12 +63,6 @@ impl Observation {
         self.reply = None;
     }
 
-    fn has_stalled_forwarding(&self) -> bool {
-        self.response
-            .as_ref()
-            .is_some_and(|response| response.forwarding_stalls)
-    }
-
     fn sync_time(&self) -> Duration {
         Duration::from_millis(self.response.as_ref().map_or(0, |response| response.sync_millis))
     }
@@ -88,51 +74,21 @@ impl Shared {
         let own = self.identity.member;
         let voters = self.voters();
         let committed = self.cluster_committed();
-        let last = self.last_log().unwrap_or(0);
-        let probe = Reach {
-            survey,
-            ..Default::default()
-        };
+        let probe = Reach { survey };
         let period = self.election_timeout / if survey { 4 } else { 2 };
         let mut observations = self.observations.lock();
         observations.retain(|id, _| voters.contains(id));
-        let does_forwarding_stall = observations.values().any(Observation::has_stalled_forwarding);
         for id in voters {
             let observed = observations.entry(id).or_insert_with(|| Observation::new(committed));
             let matched = self.matched(id);
             observed.synced.update(matched, committed);
             observed.collect(self.election_timeout, committed);
-            let is_idle = observed.response.is_some() && observed.sync_time() < self.election_timeout;
-            if is_idle && id != own {
-                self.probe_large_packets(id, observed, does_forwarding_stall);
-            } else {
-                observed.large_probe = None;
-            }
-            // Each new connection passes small entries until the probe blocks it again, so those are no progress.
-            let loses_probes = observed.large_probe.as_ref().is_some_and(|probe| probe.was_lost);
-            let unchanged = observed.stuck.filter(|(at, _)| *at == matched || loses_probes);
-            let lacks_message = matched < last || observed.large_probe.is_some();
-            // A snapshot may take any time.
-            let waits = is_idle && lacks_message && !self.transfers.has_target(id);
-            observed.stuck = waits.then(|| unchanged.unwrap_or((matched, Instant::now())));
             if id == own {
                 observed.record(self.reach(own, &probe), committed);
             } else if observed.reply.is_none() && observed.probed_at.is_none_or(|at| at.elapsed() >= period) {
                 observed.probed_at = Some(Instant::now());
-                observed.reply = Some(self.network.call(id, Lane::Control, Request::Reach(probe.clone())));
+                observed.reply = Some(self.network.call(id, Lane::Control, Request::Reach(probe)));
             }
-        }
-    }
-
-    /// Follows the large probe in flight, or sends one if there is a reason and the last one is long enough ago.
-    fn probe_large_packets(&self, voter: u64, observed: &mut Observation, has_reason: bool) {
-        let pause = self.election_timeout * large_probe::PAUSE_ELECTIONS;
-        if let Some(probe) = observed.large_probe.take() {
-            // A handover is due after one TTL, and needs some time itself.
-            observed.large_probe = probe.advance(&*self.network, voter, 2 * self.clocks.proposal_ttl());
-        } else if has_reason && observed.large_probed_at.is_none_or(|at| at.elapsed() > pause) {
-            observed.large_probed_at = Some(Instant::now());
-            observed.large_probe = Some(LargeProbe::start(&*self.network, voter));
         }
     }
 
@@ -149,12 +105,10 @@ impl Shared {
         ReachResponse {
             caller: connected.contains(&caller),
             quorum: self.is_quorum(|id| connected.contains(&id)),
-            unfit: self.quarantined.load(Ordering::Acquire) || *self.has_abdicated.borrow() || is_full || is_behind,
+            unfit: self.quarantined.load(Ordering::Acquire) || is_full || is_behind,
             applied: Some(*self.applied.borrow()),
             sync_millis: u64::try_from(self.log.sync_time().as_millis()).unwrap_or(u64::MAX),
             links,
-            forwarding_stalls: self.proposer.forwarding_stalls.load(Ordering::Relaxed),
-            padding: probe.padding.clone(),
             disk_is_full: is_full,
         }
     }
@@ -226,15 +180,6 @@ impl Shared {
     /// Whether writes would wait for long if the quorum needed this voter: its disk hangs, or it is still catching up.
     pub(super) fn has_lagging_log(&self, voter: u64) -> bool {
         self.has_hanging_disk(voter) || self.is_observed(voter, |observed| !observed.synced.is_within(self.hang_time()))
-    }
-
-    /// Whether the quorum needs a voter that has waited for its next entry, or for a large probe, for longer than any
-    /// caller does. A large entry on a slow link may take that long.
-    pub(super) fn do_entries_fail_to_arrive(&self) -> bool {
-        let is_long = |(_, since): (u64, Instant)| since.elapsed() > self.clocks.proposal_ttl();
-        let is_stuck = |id: u64| self.is_observed(id, |observed| observed.stuck.is_some_and(is_long));
-        let acknowledges = |id: u64| !is_stuck(id) && self.responds(id) && !self.has_hanging_disk(id);
-        self.voters().into_iter().any(is_stuck) && !self.is_quorum(|id| id == self.identity.member || acknowledges(id))
     }
 
     /// How long a voter needs to sync what it has been sent, or to win an election.

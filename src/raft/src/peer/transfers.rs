@@ -44,10 +44,6 @@ impl Transfers {
         Transfer { state, task }
     }
 
-    pub(crate) fn has_target(&self, member: u64) -> bool {
-        self.find(|state| state.target == member).is_some()
-    }
-
     /// Other transfers don't share their image, because two that keep failing could then pin it for good.
     pub(crate) fn interrupted_image(&self) -> Option<Image> {
         let interrupted = self.find(|state| state.is_interrupted.load(Ordering::Relaxed))?;

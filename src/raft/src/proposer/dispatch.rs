@@ -25,7 +25,7 @@ use tokio::time::Instant;
 /// A returned batch is sent to the same leader again after this time, and to a new leader at once.
 const RESEND_DELAY: Duration = Duration::from_millis(5);
 
-/// How often the proposer looks for batches whose callers have given up, or that get no response.
+/// How often the proposer looks for batches whose callers have given up.
 const ABANDONED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The handles with which batches reach the leader.
@@ -43,7 +43,6 @@ impl Proposer {
     pub(crate) async fn run(self: Arc<Self>, mut links: RaftLinks<impl RaftStateMachine<TypeConfig>>) {
         let mut forwarded = FuturesUnordered::<ForwardFuture>::new();
         let mut expire_abandoned = tokio::time::interval(ABANDONED_CHECK_INTERVAL);
-        let mut has_waited_since_check = false;
         loop {
             let leadership = *links.leadership.borrow_and_update();
             let open = leadership.leader.is_some() && !self.paused.load(Ordering::Acquire);
@@ -67,21 +66,13 @@ impl Proposer {
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
-                Some((sequence, to, response)) = forwarded.next() => {
-                    has_waited_since_check &= response.is_err();
-                    self.on_forward_response(sequence, to, response);
-                }
+                Some((sequence, to, response)) = forwarded.next() => self.on_forward_response(sequence, to, response),
                 changed = links.leadership.changed() => if changed.is_err() {
                     // Consensus has ended, so no batch will be applied any more.
                     return;
                 },
                 () = sleep_until(retry) => {}
-                _ = expire_abandoned.tick() => {
-                    let waits = !forwarded.is_empty();
-                    self.forwarding_stalls.store(waits && has_waited_since_check, Ordering::Relaxed);
-                    has_waited_since_check = waits;
-                    self.expire_abandoned();
-                }
+                _ = expire_abandoned.tick() => self.expire_abandoned(),
             }
         }
     }

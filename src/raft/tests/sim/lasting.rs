@@ -5,8 +5,6 @@ use crate::clients::CallResult;
 use crate::faults::{change_disk_speed, set_disk_speed};
 use crate::leader_transfer::{calm, led_by_first};
 use crate::machine::{Crash, DiskSpeed, ELECTION, FAST_DISK};
-use crate::needed_snapshot::short_log;
-use crate::net::{Channel, LANES};
 use crate::plan::Plan;
 use crate::world::{World, in_world};
 use futures_util::future::join_all;
@@ -306,70 +304,6 @@ fn a_follower_queues_one_window_for_apply_and_catches_up_later() {
     });
 }
 
-/// As with a wrong MTU: the heartbeats are small, and have a connection of their own.
-fn lose_entries(world: &World, leader: u64, followers: impl IntoIterator<Item = u64>) {
-    let [_, log_lane, _] = LANES;
-    for follower in followers {
-        let [entries, _] = Channel::pair(leader, follower, log_lane);
-        world.env.net.hold(entries);
-    }
-}
-
-async fn assert_served_after_request_timeout(world: &Arc<World>, member: u64) {
-    let limit = world.env.proposal_ttl + 4 * ELECTION;
-    assert!(longest_wait(world, member, 2 * limit).await < limit);
-}
-
-#[test]
-fn a_leader_whose_entries_reach_no_quorum_gives_way() {
-    for (size, down) in [(3, None), (4, None), (5, Some(Fault::Down(5)))] {
-        in_world(0, false, calm(size), async |world| {
-            led_by_first(&world).await;
-            down.inspect(|fault| fault.inject(&world));
-            lose_entries(&world, 1, [2, 3]);
-            assert_served_after_request_timeout(&world, 2).await;
-        });
-    }
-}
-
-/// Such a leader knows nothing about its followers' logs, not even that they need no snapshot.
-#[test]
-fn a_leader_whose_first_entry_does_not_arrive_gives_way() {
-    in_world(0, false, short_log, async |world| {
-        led_by_first(&world).await;
-        longest_wait(&world, 1, 20 * ELECTION).await;
-        assert!(world.serving(2).unwrap().1.wal().state().0.is_some(), "no purge");
-        lose_entries(&world, 2, [1, 3]);
-        let transfer = |_, node: Arc<Node>| async move { node.transfer(2, ELECTION).await };
-        world.call(1, 2 * ELECTION, transfer).await;
-        sleep(ELECTION).await;
-        assert_eq!((world.leader(), world.followed(2)), (Some(2), 3));
-        assert_served_after_request_timeout(&world, 3).await;
-    });
-}
-
-/// Members 1 and 2 share a site. Each gets the other's entries, so they have the longest logs and the highest priority.
-#[test]
-fn leadership_leaves_a_site_whose_entries_do_not_arrive_until_they_do() {
-    let plan = |plan: &mut Plan| {
-        calm(5)(plan);
-        plan.priorities = vec![3, 2];
-    };
-    for seed in 0..3 {
-        in_world(seed, false, plan, async |world| {
-            led_by_first(&world).await;
-            lose_entries(&world, 1, 3..=5);
-            lose_entries(&world, 2, 3..=5);
-            let limit = 2 * (world.env.proposal_ttl + 4 * ELECTION);
-            assert!(longest_wait(&world, 3, limit).await < limit - ELECTION, "seed {seed}");
-            assert!(longest_wait(&world, 3, 50 * ELECTION).await < ELECTION, "seed {seed}");
-            world.env.net.release_all();
-            sleep(40 * ELECTION).await;
-            assert_eq!(world.leader(), Some(1), "seed {seed}");
-        });
-    }
-}
-
 /// Like [`longest_wait`], for puts that need several packets.
 async fn longest_wait_of_large_puts(world: &Arc<World>, member: u64, period: Duration) -> Duration {
     let put = |_, node: Arc<Node>| async move {
@@ -389,96 +323,27 @@ async fn longest_wait_of_large_puts(world: &Arc<World>, member: u64, period: Dur
     longest
 }
 
-/// The leader's own entries are small, and arrive.
+/// The lost packet stalls its connection, and the next one has smaller packets.
 #[test]
-fn a_leader_that_gets_no_large_batches_gives_way_until_it_does() {
-    for (size, is_one_way) in [(3, false), (3, true), (5, false), (5, true)] {
-        let plan = |plan: &mut Plan| {
-            calm(size)(plan);
-            plan.priorities = vec![3];
-        };
-        in_world(0, false, plan, async |world| {
+fn links_that_lose_large_packets_cost_one_timeout_each_and_no_election() {
+    for (size, lossy) in [
+        (3, &[(2, 1)][..]),
+        (3, &[(1, 2), (1, 3)]),
+        (5, &[(2, 1), (1, 2), (1, 3), (1, 4)]),
+    ] {
+        in_world(0, false, calm(size), async |world| {
             led_by_first(&world).await;
-            for follower in 2..=size {
-                world.env.net.lose_large_packets(follower, 1);
-                if !is_one_way {
-                    world.env.net.lose_large_packets(1, follower);
-                }
+            for (from, to) in lossy {
+                world.env.net.lose_large_packets(*from, *to);
             }
-            let limit = world.env.proposal_ttl + Duration::from_secs(2) + 6 * ELECTION;
-            let (waited, _) = tokio::join!(
-                longest_wait_of_large_puts(&world, 2, 2 * limit),
-                longest_wait(&world, 1, 2 * limit)
-            );
-            assert!(waited < limit, "{size} members, one way: {is_one_way}: {waited:?}");
-            let waited = longest_wait_of_large_puts(&world, 2, 60 * ELECTION).await;
-            assert!(waited < ELECTION, "{size} members, one way: {is_one_way}: {waited:?}");
-            world.env.net.heal();
-            sleep(40 * ELECTION).await;
+            let limit = world.env.proposal_ttl;
+            let waited = longest_wait_of_large_puts(&world, 2, 2 * limit).await;
+            assert!(ELECTION / 2 < waited && waited < limit, "{lossy:?}: {waited:?}");
+            let waited = longest_wait_of_large_puts(&world, 2, 30 * ELECTION).await;
+            assert!(waited < ELECTION / 2, "{lossy:?}: {waited:?}");
             assert_eq!(world.leader(), Some(1));
         });
     }
-}
-
-/// The first two leaders still count as unfit when the third one gets the fault.
-#[test]
-fn the_third_leader_in_a_row_that_loses_large_packets_gives_way_too() {
-    in_world(0, false, calm(3), async |world| {
-        led_by_first(&world).await;
-        let mut faulty = BTreeSet::new();
-        for _ in 0..3 {
-            let leader = world.leader().unwrap();
-            assert!(faulty.insert(leader), "{leader} leads again too early");
-            world.env.net.heal();
-            for follower in (1..=3).filter(|id| *id != leader) {
-                world.env.net.lose_large_packets(leader, follower);
-                world.env.net.lose_large_packets(follower, leader);
-            }
-            let handed_over = async {
-                while world.leader().is_none_or(|now| now == leader) {
-                    sleep(ELECTION / 5).await;
-                }
-            };
-            tokio::select! {
-                () = handed_over => {}
-                _ = longest_wait_of_large_puts(&world, leader, 60 * ELECTION) => panic!("{leader} keeps leading"),
-            }
-        }
-    });
-}
-
-#[test]
-fn a_follower_whose_large_batches_get_lost_disturbs_no_other_member() {
-    in_world(0, false, calm(3), async |world| {
-        led_by_first(&world).await;
-        world.env.net.lose_large_packets(2, 1);
-        let period = 80 * ELECTION;
-        let (lost, waited) = tokio::join!(
-            longest_wait_of_large_puts(&world, 2, period),
-            longest_wait_of_large_puts(&world, 3, period)
-        );
-        assert_eq!(lost, period);
-        assert!(waited < ELECTION, "{waited:?}");
-        assert_eq!(world.leader(), Some(1));
-    });
-}
-
-#[test]
-fn a_member_whose_entries_do_not_arrive_wins_no_early_election() {
-    let plan = |plan: &mut Plan| {
-        calm(3)(plan);
-        plan.priorities = vec![3];
-    };
-    in_world(0, false, plan, async |world| {
-        led_by_first(&world).await;
-        lose_entries(&world, 1, [2, 3]);
-        assert_served_after_request_timeout(&world, 2).await;
-        sleep(ELECTION).await;
-        let (leader, survivor) = if world.leader() == Some(2) { (2, 3) } else { (3, 2) };
-        world.crash(leader, Crash::Kill);
-        let waited = longest_wait(&world, survivor, 4 * ELECTION).await;
-        assert!(waited < ELECTION, "{waited:?}");
-    });
 }
 
 /// Each of the three could go alone, but the two that stay are no quorum until Raft's membership has changed.

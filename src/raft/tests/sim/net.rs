@@ -89,6 +89,8 @@ struct Route {
     loss_percent: u64,
     /// As with a wrong MTU.
     loses_large_packets: bool,
+    /// It has lost one.
+    has_stalled: bool,
 }
 
 /// A member that accepts connections.
@@ -178,6 +180,14 @@ impl Net {
             .entry((from, to))
             .or_default()
             .loses_large_packets = true;
+    }
+
+    fn loses_large_packet(&self, channel: Channel) -> bool {
+        let mut state = self.state.lock();
+        state.ways.get_mut(&(channel.from, channel.to)).is_some_and(|route| {
+            route.has_stalled |= route.loses_large_packets;
+            route.loses_large_packets
+        })
     }
 
     pub fn lose_appends_to(&self, member: Option<u64>) {

@@ -516,13 +516,13 @@ async fn dialled_members_are_verified() {
     let peer = serve(&member(&ca, "good", &[]));
     let dialer = Dialer::new(&member(&ca, "own", &[])).unwrap();
     assert_eq!(reach(&dialer, &peer.url("https", "localhost")).await, Ok(()));
-    let mut io = dialer
+    let (mut io, _) = dialer
         .dial_for(&peer.url("https", "localhost"), Alpn::None)
         .await
         .unwrap();
     get_version(&mut io).await.unwrap();
     // After ALPN has selected HTTP/2, the server does not respond to HTTP/1.1.
-    let mut io = dialer
+    let (mut io, _) = dialer
         .dial_for(&peer.url("https", "localhost"), Alpn::H2)
         .await
         .unwrap();

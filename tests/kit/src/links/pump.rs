@@ -45,10 +45,12 @@ pub(super) async fn pump(
     pair: &Pair,
     mut line: watch::Receiver<LinkSettings>,
     resets: u64,
+    segment_bytes: usize,
 ) -> End {
     let mut in_flight = InFlight::default();
     let mut buffer = BytesMut::new();
     let mut ended = false;
+    let mut is_stalled = false;
     let mut not_before = Instant::now();
     loop {
         let now_line = *line.borrow_and_update();
@@ -99,6 +101,10 @@ pub(super) async fn pump(
                         // bytes, while this task still had the old faults.
                         let fault = line.borrow().fault;
                         let mut part = buffer.split();
+                        is_stalled |= fault.segment_bytes_max.is_some_and(|max| part.len().min(segment_bytes) > max);
+                        if is_stalled {
+                            continue;
+                        }
                         if fault.flips_one_in.is_some_and(|parts| rand::random_ratio(1, parts)) {
                             let bit = rand::random_range(0..part.len() * 8);
                             part[bit / 8] ^= 1 << (bit % 8);

@@ -17,6 +17,7 @@ pub fn pipe<T>(net: &Arc<Net>, channel: Channel) -> (Sender<T>, Receiver<T>) {
         channel,
         tx,
         last: Instant::now(),
+        has_small_packets: net.route(channel.from, channel.to).has_stalled,
         cut: cut.clone(),
     };
     let receiver = Receiver {
@@ -35,6 +36,7 @@ pub struct Sender<T> {
     channel: Channel,
     tx: mpsc::UnboundedSender<(Instant, Option<T>)>,
     last: Instant,
+    has_small_packets: bool,
     cut: Arc<AtomicBool>,
 }
 
@@ -47,9 +49,10 @@ impl<T> Sender<T> {
         let _ = self.tx.send((self.last, Some(what)));
     }
 
-    /// A message that is too large for the route blocks the later ones, until the connection times out.
+    /// A message that is too large for the route blocks the later ones, until the connection times out. Later
+    /// connections have smaller packets, as in the server.
     pub fn send_sized(&mut self, bytes: usize, what: T) {
-        if bytes <= PACKET_BYTES || !self.net.route(self.channel.from, self.channel.to).loses_large_packets {
+        if bytes <= PACKET_BYTES || self.has_small_packets || !self.net.loses_large_packet(self.channel) {
             return self.send(what);
         }
         self.last = self.last.max(Instant::now() + PEER_TIMEOUT);
