@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".quorate.peer.Request.state")
         .boxed(".quorate.peer.Response.state")
         .boxed(".quorate.peer.Response.delays")
+        .boxed(".quorate.peer.Pong.health")
         .boxed(".quorate.peer.Response.body.inspect")
         .include_file("messages.rs")
         .compile_fds(descriptors)?;

@@ -11,6 +11,7 @@ use futures_util::future::{try_join, try_join_all};
 use quorate_client::{Client, ClientTls, Code, endpoint, is_listening, server_expiry};
 use quorate_pki::text::printable_lines;
 use quorate_runtime::tls::Expiry;
+use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::inspectpb::{Bottleneck, MemberStatus, OverviewRequest};
 use quorate_types::proto::quorate::ReplicationStatusRequest;
@@ -29,9 +30,6 @@ const DAY_SECS: i64 = 24 * 60 * 60;
 const LAG_WARNING_ENTRIES: u64 = 1000;
 /// Between two columns.
 const GAP: &str = "  ";
-
-/// From here on, a member also fails its health checks.
-const HUNG_SYNC_US: u64 = 10_000_000;
 
 /// Show members, leader, versions, sizes, alarms, certificates and bottlenecks
 ///
@@ -74,6 +72,14 @@ impl Answer {
             quorate_version: None,
             lineage: None,
         }
+    }
+
+    /// Why the member does not serve, in its own words.
+    fn faults(&self) -> Vec<&str> {
+        let errors = self.status.iter().flat_map(|status| &status.errors).map(String::as_str);
+        // The alarms and the leader are shown for the whole cluster.
+        let is_own = |error: &&str| !error.starts_with("memberID:") && *error != Error::NoLeader.text();
+        errors.filter(is_own).collect()
     }
 
     fn sighting(&self) -> Option<Sighting<'_>> {
@@ -168,8 +174,8 @@ impl Arguments {
         let sightings = Vec::from_iter(answers.filter_map(Answer::sighting));
         self.require_one_cluster(&sightings).await?;
         let is_healthy = quorum.is_ok() && alarms.is_empty() && all.iter().all(|report| report.answer.status.is_ok());
-        let has_hung_disk = overview.members.iter().any(|member| member.sync_us >= HUNG_SYNC_US);
-        if !is_healthy || has_hung_disk || all.iter().any(|report| report.audit_error.is_some()) {
+        let has_fault = all.iter().any(|report| !report.answer.faults().is_empty());
+        if !is_healthy || has_fault || all.iter().any(|report| report.audit_error.is_some()) {
             bail!("the cluster needs attention");
         }
         if all.iter().any(|report| report.is_renewal_overdue) {
@@ -306,6 +312,7 @@ fn as_json(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[Alarm
             "dbSizeInUse": status.ok().map(|status| status.db_size_in_use),
             "certificateDays": report.certificate_secs.map(|secs| secs.div_euclid(DAY_SECS)),
             "certificateSeconds": report.certificate_secs,
+            "faults": report.answer.faults(),
             "warnings": report.warnings,
             "auditError": report.audit_error,
         })
@@ -362,15 +369,9 @@ fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMe
     for report in all {
         let loss = report.audit_error.as_ref();
         let loss = loss.map(|error| format!("its audit log is losing lines: {error}"));
-        for why in report
-            .answer
-            .status
-            .as_ref()
-            .err()
-            .into_iter()
-            .chain(&loss)
-            .chain(&report.warnings)
-        {
+        let error = report.answer.status.as_ref().err();
+        let others = error.into_iter().chain(&loss).chain(&report.warnings);
+        for why in report.answer.faults().into_iter().chain(others.map(String::as_str)) {
             let text = printable_lines(&format!("{}: {why}", shown_name(&report.member)));
             output.line(format_args!("\n{}", terminal::wrap("", &text, line_width)));
         }

@@ -9,6 +9,7 @@
 //! * [`own_writes`] — keeps a snapshot from deleting writes that only this member has;
 //! * [`election_timer`] — the election timeout; [`leader_exit`] — an earlier election when the leader has exited;
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
+//! * [`health`] — how this member and its peers are doing;
 //! * [`leader_review`] — hands over when another voter should lead, by what [`voter_probes`] and [`link_survey`] have
 //!   found, and after [`handover_delay`]; [`leader_transfer`] — transfers leadership;
 //! * [`quorum_warnings`] — logs when and why no write can commit;
@@ -31,6 +32,7 @@ pub(crate) mod feature_level;
 mod follower_progress;
 mod handover_delay;
 mod hash;
+mod health;
 pub mod inspect;
 mod lag;
 mod leader_exit;
@@ -217,6 +219,7 @@ pub(crate) struct Shared {
     pub quarantined: AtomicBool,
     /// The last message from a leader.
     pub last_contact: Mutex<Option<LastLeaderContact>>,
+    peer_health: Arc<health::PeerHealth>,
     observations: Mutex<voter_probes::Observations>,
     survey: link_survey::LinkSurvey,
     /// Locked during an attempt to transfer leadership.

@@ -1,7 +1,6 @@
 //! Members whose disk hangs. They stay connected and apply entries, so they look healthy. But they can't commit their
 //! store, and they add nothing to a quorum if it is the disk of the log.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_raft::Node;
@@ -9,25 +8,15 @@ use quorate_types::{Code, Error, Status};
 use tokio::time::sleep;
 
 use crate::member::Member;
-use quorate_telemetry::latency::conditions::{HUNG_SYNC, own_hang};
 
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The members whose log hangs, this one included.
-pub fn with_hanging_log(member: &Member) -> BTreeSet<u64> {
-    let mut hanging = member.latency.conditions.hanging_peers();
-    if own_hang(&member.node) == Some(Error::LogHangs) {
-        hanging.insert(member.id.0);
-    }
-    hanging
-}
-
 /// Fails if a disk of this member hangs, or one without which no write commits.
 pub fn check_health(member: &Member) -> Result<(), Status> {
-    if let Some(hang) = own_hang(&member.node) {
+    if let Some(hang) = member.node.hang() {
         return Err(hang.into());
     }
-    let hanging = with_hanging_log(member);
+    let hanging = member.node.with_hanging_log();
     let connected = member.node.connected(Duration::ZERO);
     let can_sync = |id| connected.contains(&id) && !hanging.contains(&id);
     if !hanging.is_empty() && !member.node.is_quorum(can_sync) {
@@ -42,15 +31,11 @@ pub fn check_health(member: &Member) -> Result<(), Status> {
 pub async fn await_disk(node: &Node) -> Result<(), Error> {
     let applied = node.status().applied;
     loop {
-        if node.store().commit_pending_for() >= HUNG_SYNC {
-            return Err(Error::StoreHangs);
-        }
-        let pending = node.sync_pending_for();
-        if pending.is_zero() || node.has_synced(applied) {
-            return Ok(());
-        }
-        if pending >= HUNG_SYNC {
-            return Err(Error::LogHangs);
+        match node.hang() {
+            Some(Error::StoreHangs) => return Err(Error::StoreHangs),
+            _ if node.sync_pending_for().is_zero() || node.has_synced(applied) => return Ok(()),
+            Some(hang) => return Err(hang),
+            None => {}
         }
         sleep(SYNC_POLL_INTERVAL).await;
     }

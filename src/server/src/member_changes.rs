@@ -5,7 +5,6 @@
 //! A call returns when its change is applied to the table. Raft's voters follow the table later. A promotion and a
 //! removal wait for that. An addition can't, because the new member has not started yet.
 
-use crate::hanging_disks;
 use crate::member::Member;
 use quorate_store::command::{Command, Principal, Reply};
 use quorate_store::tables::members::quorum_checks;
@@ -68,7 +67,7 @@ pub async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Res
     if strict {
         let known = member.node.members();
         let now = member.node.connected(Duration::ZERO);
-        let hanging = hanging_disks::with_hanging_log(member);
+        let hanging = member.node.with_hanging_log();
         let steady = steady_voters(member);
         if !hanging.contains(&id) && !quorum_checks::is_safe_to_remove(&known, id, member.id.0, &now, &steady) {
             return Err(unhealthy(!quorum_checks::may_remove(known.iter(), id)));
@@ -93,7 +92,7 @@ pub async fn finish_removal(member: &Member, id: u64) -> Result<(), Status> {
 
 /// The members that a quorum can rely on.
 fn steady_voters(member: &Member) -> BTreeSet<u64> {
-    let hanging = hanging_disks::with_hanging_log(member);
+    let hanging = member.node.with_hanging_log();
     let mut steady = member.node.connected(quorum_checks::STABLE_CONNECTION_TIME);
     steady.retain(|id| member.node.has_vote(*id) && !hanging.contains(id));
     steady
@@ -129,7 +128,7 @@ async fn try_promote(member: &Arc<Member>, principal: &Principal, id: u64) -> Re
     let is_learner = |listed: &pb::Member| listed.id == id && listed.is_learner;
     let learner = member.node.members().into_iter().find(is_learner);
     if let Some(learner) = &learner {
-        let hangs = hanging_disks::with_hanging_log(member).contains(&id);
+        let hangs = member.node.with_hanging_log().contains(&id);
         if hangs || !quorum_checks::is_started(learner) || !member.is_in_sync(id).await? {
             return Err(Error::MemberLearnerNotReady.into());
         }

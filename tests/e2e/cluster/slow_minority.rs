@@ -103,6 +103,8 @@ fn snapshots_and_backups_avoid_a_hanging_member() {
         await_known_hang(cluster);
         let status = ctl(cluster, &[HANGING], &["endpoint", "status"]).unwrap();
         assert!(status.contains("a sync of the log hangs"), "{status}");
+        let status = ctl(cluster, &[HEALTHY], &["status"]).unwrap_err();
+        assert!(status.contains("m0: a sync of the log hangs"), "{status}");
         for order in [[HANGING, HEALTHY], [HEALTHY, HANGING]] {
             let dir = tempfile::tempdir().unwrap();
             let path = |name| dir.path().join(name).display().to_string();

@@ -423,7 +423,8 @@ impl Session {
         let body = response.body.ok_or(SessionEnd::Protocol)?;
         let delays = response.delays.map(|delays| *delays);
         if let Response::Pong(pong) = body {
-            link.pong(response.state.as_deref()).map_err(SessionEnd::Refused)?;
+            link.pong(&pong, response.state.as_deref())
+                .map_err(SessionEnd::Refused)?;
             self.clocks.record(self.to, pong.now);
             let round_trip = self.record_pong(response.number);
             self.conditions.heard_from(self.to, round_trip, delays);

@@ -185,7 +185,10 @@ impl Responder {
     /// Sends a pong without a ping.
     fn send_keepalive(&mut self) {
         if let (Ok(service), Some(hello)) = (self.port.service(), &self.hello) {
-            frames::put(&mut self.out, &self.port.response(hello.from, 0, service.pong()));
+            frames::put(
+                &mut self.out,
+                &self.port.response(hello.from, 0, service.pong(hello.from)),
+            );
         }
     }
 

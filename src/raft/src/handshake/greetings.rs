@@ -16,7 +16,7 @@ use quorate_history::lineage::{self, Origin};
 use quorate_history::place::{self, Place};
 use quorate_history::{Boot, Relation};
 use quorate_store::planted;
-use quorate_types::proto::quorate::peer::{Hello, MemberState, Refused, Welcome};
+use quorate_types::proto::quorate::peer::{Hello, MemberState, Pong, Refused, Welcome};
 use quorate_types::{Lineage, MemberId};
 use std::sync::Arc;
 
@@ -38,9 +38,12 @@ pub struct CheckedLink {
 
 impl CheckedLink {
     /// Checks the peer again, because its lineage may have been unknown at the hello. An error ends the connection.
-    pub fn pong(&self, state: Option<&MemberState>) -> Result<(), Refused> {
+    pub fn pong(&self, pong: &Pong, state: Option<&MemberState>) -> Result<(), Refused> {
         self.handshake.check(self.peer, state)?;
         self.handshake.contacts.record(self.peer, state, None);
+        if let (Some(node), Some(health)) = (self.handshake.node(), &pong.health) {
+            node.record_health(self.peer, (**health).clone());
+        }
         Ok(())
     }
 }

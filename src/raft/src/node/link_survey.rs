@@ -4,13 +4,13 @@
 //! they carry no requests. Timing them all the time would cost a healthy cluster CPU.
 
 use super::Shared;
-use crate::leader_policy::Link;
+use crate::leader_policy::{Link, Stalls};
 use crate::link_meter::LinkMeter;
 use crate::peer::{Lane, Request};
 use crate::runtime::random_up_to;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use quorate_types::proto::quorate::peer::Reach;
+use quorate_types::proto::quorate::peer::{Reach, SurveyedLink};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,4 +92,22 @@ impl Shared {
             }
         }
     }
+}
+
+pub(super) fn put_link((to, link): (u64, Link)) -> SurveyedLink {
+    SurveyedLink {
+        to,
+        state: link.state as i32,
+        stalled_permille: link.stalls.permille,
+        stalled_periods: link.stalls.periods,
+    }
+}
+
+pub(super) fn get_link(surveyed: &SurveyedLink) -> (u64, Link) {
+    let stalls = Stalls {
+        permille: surveyed.stalled_permille,
+        periods: surveyed.stalled_periods,
+    };
+    let state = surveyed.state();
+    (surveyed.to, Link { state, stalls })
 }

@@ -133,10 +133,11 @@ impl Service {
         Err(refusal(Reason::OtherIncarnation, text))
     }
 
-    /// Tells a peer that this member is alive.
-    pub fn pong(&self) -> Response {
+    /// Tells a peer that this member is alive, and how it is doing.
+    pub fn pong(&self, peer: u64) -> Response {
         Response::Pong(pb::Pong {
             now: Some(self.shared.clocks.now()),
+            health: Some(Box::new(self.shared.health(peer))),
         })
     }
 
@@ -174,7 +175,7 @@ impl Service {
         let ended = |_| refusal(Reason::NotReady, "consensus has ended here");
         Ok(match request {
             Request::Hello(_) => return Err(refusal(Reason::Malformed, "a second hello")),
-            Request::Ping(_) => self.pong(),
+            Request::Ping(_) => self.pong(from.from),
             Request::Append(mut append) => {
                 let preceding = std::mem::take(&mut append.preceding);
                 let request = message::get_append(append).map_err(|error| malformed(&error))?;
@@ -231,7 +232,12 @@ impl Service {
                 };
                 Response::Forward(pb::ForwardResponse { status: status as i32 })
             }
-            Request::Reach(probe) => Response::Reach(self.shared.reach(from.from, &probe)),
+            Request::Reach(probe) => {
+                if probe.survey {
+                    self.shared.survey.request();
+                }
+                Response::Reach(self.shared.health(from.from))
+            }
             Request::Hash(query) => Response::Hash(self.shared.hash(query).await),
             Request::Inspect(query) => Response::Inspect(self.shared.inspect(query).await.into()),
             Request::Leave(_) => Response::Leave(self.shared.handle_stop_request(from.from)),

@@ -1,23 +1,18 @@
-//! What the leader knows about the voters: their responses to its probes, and their lag. The
+//! What the leader knows about the voters: their [health](super::health), and their lag. The
 //! [policy](crate::leader_policy) decides by it.
 
 use super::Shared;
 use super::lag::Lag;
+use super::link_survey::get_link;
 use crate::leader_policy::{Facts, Link, LinkState, LogSpeed, Stalls, Trouble, Voter};
-use crate::peer::{Lane, Reply, Request, Response};
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::peer::{Reach, ReachResponse, SurveyedLink};
+use quorate_types::proto::quorate::peer::Health;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-/// A member whose pending changes take more than this share of their memory can't keep up with the writes.
-const BEHIND_PERCENT: usize = 50;
-
-/// A disk hangs when it has completed no sync for this many election timeouts. A leader waits out a shorter hang, because
-/// it needs its disk to follow another leader, and its own clients would wait for that.
+/// The policy gives up on a sync after this many election timeouts. A leader waits out a shorter one, because it needs
+/// its disk to follow another leader, and its own clients would wait for that.
 const HANG_ELECTIONS: u32 = 4;
 
 /// No handover relies on a voter whose sync takes this many election timeouts. When all disks hang at once, the leader
@@ -31,85 +26,51 @@ pub(super) struct Observation {
     synced: Lag,
     applied: Lag,
     probed_at: Option<Instant>,
-    reply: Option<Reply>,
-    /// The last one, unless the voter has stopped responding.
-    response: Option<ReachResponse>,
+    /// The voter's record at the last review, and when it came.
+    health: Option<(Instant, Health)>,
 }
 
 impl Observation {
-    fn new(committed: u64) -> Self {
-        Self {
-            synced: Lag::new(committed),
-            applied: Lag::new(committed),
-            probed_at: None,
-            reply: None,
-            response: None,
-        }
-    }
-
-    fn record(&mut self, response: ReachResponse, committed: u64) {
-        self.applied.update(response.applied(), committed);
-        self.response = Some(response);
-    }
-
-    /// Takes the response to the probe in flight if it has come, and gives it up after `limit`.
-    fn collect(&mut self, limit: Duration, committed: u64) {
-        let Some(reply) = &mut self.reply else { return };
-        match reply.try_recv() {
-            Ok(Ok(Response::Reach(response))) => self.record(response, committed),
-            Err(TryRecvError::Empty) if self.probed_at.is_some_and(|at| at.elapsed() < limit) => return,
-            _ => self.response = None,
-        }
-        self.reply = None;
+    fn health(&self) -> Option<&Health> {
+        self.health.as_ref().map(|(_, health)| health)
     }
 
     fn sync_time(&self) -> Duration {
-        Duration::from_millis(self.response.as_ref().map_or(0, |response| response.sync_millis))
+        Duration::from_millis(self.health().map_or(0, |health| health.sync_millis))
     }
 }
 
 impl Shared {
-    /// Updates the observations, and sends the probes that are due. Waits for no voter.
+    /// Updates the observations, and sends the probes that are due, because pings may be too rare for the election
+    /// timeout. Waits for no voter.
     pub(super) fn observe_voters(&self, survey: bool) {
-        let own = self.identity.member;
         let voters = self.voters();
         let committed = self.cluster_committed();
-        let probe = Reach { survey };
         let period = self.election_timeout / if survey { 4 } else { 2 };
+        if survey {
+            self.survey.request();
+        }
         let mut observations = self.observations.lock();
         observations.retain(|id, _| voters.contains(id));
         for id in voters {
-            let observed = observations.entry(id).or_insert_with(|| Observation::new(committed));
-            let matched = self.matched(id);
-            observed.synced.update(matched, committed);
-            observed.collect(self.election_timeout, committed);
-            if id == own {
-                observed.record(self.reach(own, &probe), committed);
-            } else if observed.reply.is_none() && observed.probed_at.is_none_or(|at| at.elapsed() >= period) {
-                observed.probed_at = Some(Instant::now());
-                observed.reply = Some(self.network.call(id, Lane::Control, Request::Reach(probe)));
+            let observed = observations.entry(id).or_insert_with(|| Observation {
+                synced: Lag::new(committed),
+                applied: Lag::new(committed),
+                probed_at: None,
+                health: None,
+            });
+            observed.synced.update(self.matched(id), committed);
+            let before = std::mem::replace(&mut observed.health, self.health_of(id));
+            // A record that is read again would look like a voter that has stopped applying.
+            if let Some((at, health)) = &observed.health
+                && before.is_none_or(|(earlier, _)| earlier != *at)
+            {
+                observed.applied.update(health.applied(), committed);
             }
-        }
-    }
-
-    /// Responds to a probe.
-    pub(crate) fn reach(&self, caller: u64, probe: &Reach) -> ReachResponse {
-        let mut links = Vec::new();
-        if probe.survey {
-            self.survey.request();
-            links.extend(self.survey.links().into_iter().map(put_link));
-        }
-        let connected = self.connected();
-        let is_full = !self.proposer.log_grows() || self.store.is_full();
-        let is_behind = self.store.pending_percent() > BEHIND_PERCENT;
-        ReachResponse {
-            caller: connected.contains(&caller),
-            quorum: self.is_quorum(|id| connected.contains(&id)),
-            unfit: self.quarantined.load(Ordering::Acquire) || is_full || is_behind,
-            applied: Some(*self.applied.borrow()),
-            sync_millis: u64::try_from(self.log.sync_time().as_millis()).unwrap_or(u64::MAX),
-            links,
-            disk_is_full: is_full,
+            if id != self.identity.member && observed.probed_at.is_none_or(|at| at.elapsed() >= period) {
+                observed.probed_at = Some(Instant::now());
+                self.probe(id, survey);
+            }
         }
     }
 
@@ -118,7 +79,7 @@ impl Shared {
         let own = self.identity.member;
         let is_full = |id: u64| {
             self.is_observed(id, |observed| {
-                observed.response.as_ref().is_some_and(|response| response.disk_is_full)
+                observed.health().is_some_and(|health| health.disk_is_full)
             })
         };
         let has_space = |id: u64| !is_full(id) && (id == own || self.responds(id));
@@ -141,15 +102,15 @@ impl Shared {
         let responds = id == own || self.responds(id);
         let observations = self.observations.lock();
         let observed = observations.get(&id);
-        let response = observed.and_then(|observed| observed.response.as_ref());
-        let links = response.map(|response| links_of(response, own)).unwrap_or_default();
+        let health = observed.and_then(Observation::health);
+        let links = health.map(|health| links_of(health, own)).unwrap_or_default();
         Voter {
             priority: self.priorities.rank_of(id).priority,
             responds,
             is_leaving,
             log: observed.map_or(LogSpeed::Prompt, |observed| self.log_speed(observed)),
             applies: observed.is_none_or(|observed| !observed.applied.exceeds(self.election_timeout * 3 / 4)),
-            is_unfit: response.is_some_and(|response| response.unfit || !response.quorum),
+            is_unfit: health.is_some_and(|health| health.unfit || !health.reaches_quorum),
             matched: self.matched(id),
             links,
         }
@@ -172,7 +133,7 @@ impl Shared {
         self.election_timeout * HANG_ELECTIONS
     }
 
-    /// Whether a voter's disk hangs, by the last probe.
+    /// Whether a voter's disk hangs, by its last record.
     pub(super) fn has_hanging_disk(&self, voter: u64) -> bool {
         self.is_observed(voter, |observed| observed.sync_time() > self.hang_time())
     }
@@ -197,10 +158,10 @@ impl Shared {
     }
 }
 
-/// The links of a voter, by its response to `leader`.
-fn links_of(response: &ReachResponse, leader: u64) -> BTreeMap<u64, Link> {
-    let mut links: BTreeMap<u64, Link> = response.links.iter().map(get_link).collect();
-    if response.caller {
+/// The links of a voter, by its record for `leader`.
+fn links_of(health: &Health, leader: u64) -> BTreeMap<u64, Link> {
+    let mut links: BTreeMap<u64, Link> = health.links.iter().map(get_link).collect();
+    if health.reaches_receiver {
         return links;
     }
     let down = Link {
@@ -209,22 +170,4 @@ fn links_of(response: &ReachResponse, leader: u64) -> BTreeMap<u64, Link> {
     };
     links.insert(leader, down);
     links
-}
-
-fn put_link((to, link): (u64, Link)) -> SurveyedLink {
-    SurveyedLink {
-        to,
-        state: link.state as i32,
-        stalled_permille: link.stalls.permille,
-        stalled_periods: link.stalls.periods,
-    }
-}
-
-fn get_link(surveyed: &SurveyedLink) -> (u64, Link) {
-    let stalls = Stalls {
-        permille: surveyed.stalled_permille,
-        periods: surveyed.stalled_periods,
-    };
-    let state = surveyed.state();
-    (surveyed.to, Link { state, stalls })
 }

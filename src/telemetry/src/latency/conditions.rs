@@ -7,7 +7,7 @@ mod cpu;
 mod disk;
 mod episodes;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -15,18 +15,14 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_raft::Node;
 use quorate_runtime::metrics::{Kind, Page};
-use quorate_types::Error;
 use quorate_types::proto::inspectpb as pb;
 use quorate_types::proto::quorate::peer::Delays;
-use tracing::{error, info};
 
 use self::cpu::Cpu;
 use self::disk::Disk;
 use self::episodes::Episodes;
 use super::cause::{Evidence, Peer, Roster};
 
-/// A member whose sync takes this long is unhealthy. `quoratectl status`, the console and an alert have the same limit.
-pub const HUNG_SYNC: Duration = Duration::from_secs(10);
 /// A shorter apply explains no slow request.
 const NOTABLE_APPLY: Duration = Duration::from_millis(25);
 /// What a member tells its peers covers this time.
@@ -67,15 +63,13 @@ impl PeerCondition {
 }
 
 impl Conditions {
-    /// Starts the thread that watches the CPU and the log. It exits after the result is dropped.
+    /// Starts the thread that watches the CPU. It exits after the result is dropped.
     pub fn start() -> io::Result<Arc<Self>> {
         let conditions = Arc::<Self>::default();
         let weak = Arc::downgrade(&conditions);
         std::thread::Builder::new().name("cpu-monitor".into()).spawn(move || {
-            let mut hang = None;
             while let Some(conditions) = weak.upgrade() {
                 let pause = conditions.cpu.tick();
-                hang = conditions.report_hang(hang);
                 drop(conditions);
                 std::thread::sleep(pause);
             }
@@ -99,17 +93,6 @@ impl Conditions {
 
     fn pending_sync(&self) -> Duration {
         self.node().map(|node| node.sync_pending_for()).unwrap_or_default()
-    }
-
-    /// Logs each change, because the warning about a slow sync comes only when it has ended. Returns what hangs now.
-    fn report_hang(&self, before: Option<Error>) -> Option<Error> {
-        let now = self.node().and_then(|node| own_hang(&node));
-        match now {
-            _ if now == before => {}
-            Some(hang) => error!("{}, so this member stores no write: check its disk", hang.text()),
-            None => info!("the disk syncs again"),
-        }
-        now
     }
 
     /// What this member tells its peers.
@@ -139,17 +122,6 @@ impl Conditions {
         if known.round_trips.len() > ROUND_TRIPS {
             known.round_trips.pop_front();
         }
-    }
-
-    /// The peers whose disk hangs, by their last ping.
-    pub fn hanging_peers(&self) -> BTreeSet<u64> {
-        let hangs = |peer: &PeerCondition| !peer.is_silent() && Duration::from_micros(peer.delays.sync_us) >= HUNG_SYNC;
-        let peers = self.peers.lock();
-        peers
-            .iter()
-            .filter(|(_, peer)| hangs(peer))
-            .map(|(id, _)| *id)
-            .collect()
     }
 
     /// Fills in the figures from which [`super::bottlenecks`] are found.
@@ -247,12 +219,4 @@ impl Conditions {
 
 fn micros(time: Duration) -> u64 {
     time.as_micros() as u64
-}
-
-/// The error that says what hangs on this member. With `--wal-dir`, the log and the store have different disks.
-pub fn own_hang(node: &Node) -> Option<Error> {
-    if node.sync_pending_for() >= HUNG_SYNC {
-        return Some(Error::LogHangs);
-    }
-    (node.store().commit_pending_for() >= HUNG_SYNC).then_some(Error::StoreHangs)
 }

@@ -157,7 +157,7 @@ impl Lane {
                 response = connection.responses.next() => {
                     let Some((number, response, state)) = response else { break };
                     if let Response::Pong(pong) = &response {
-                        if connection.link.pong(state.as_deref()).is_err() {
+                        if connection.link.pong(pong, state.as_deref()).is_err() {
                             break;
                         }
                         self.clocks.record(to, pong.now);

@@ -15,7 +15,6 @@ use quorate_datadir::convert::WayBack;
 use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
-use quorate_telemetry::latency::conditions::own_hang;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
 use quorate_types::{ClusterId, Error, MemberId, Status, version};
 use std::collections::BTreeMap;
@@ -333,7 +332,7 @@ impl NodeState for State {
             leader: raft.leader.map(|leader| MemberId(leader).to_string()),
             is_learner: member.is_learner(),
             differs: member.node.is_quarantined(),
-            disk_hangs: own_hang(&member.node).is_some(),
+            disk_hangs: member.node.hang().is_some(),
             committed_index: raft.committed,
             alarms,
             warnings: member.warnings.texts(),

@@ -10,7 +10,6 @@ use quorate_datadir::export;
 use quorate_edge::rpc::{Caller, Method, Reply as RpcReply};
 use quorate_raft::node::TransferError;
 use quorate_store::command::{Command, Reply};
-use quorate_telemetry::latency::conditions::own_hang;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 use quorate_types::proto::quorate::AlarmSet;
 use quorate_types::{Error, MemberId, Status, version};
@@ -26,7 +25,7 @@ pub fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Resul
     if raft.leader.is_none() {
         errors.push(Error::NoLeader.text().to_owned());
     }
-    errors.extend(own_hang(&member.node).map(|hang| hang.text().to_owned()));
+    errors.extend(member.node.hang().map(|hang| hang.text().to_owned()));
     let text = |alarm: &pb::AlarmMember| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name());
     errors.extend(member.store.alarms().iter().map(text));
     reply(&pb::StatusResponse {

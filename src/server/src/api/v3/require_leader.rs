@@ -2,7 +2,6 @@
 //! because it soon applies nothing more. Their clients then move to another member.
 
 use crate::member::Member;
-use quorate_telemetry::latency::conditions::own_hang;
 use quorate_types::{Error, Status};
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ const LEADER_LOST_ELECTIONS: u32 = 3;
 
 /// Waits until the leader is lost, and returns the error for the client.
 pub async fn lost(member: &Member) -> Status {
-    let is_cut_off = || member.node.leader().is_none() || own_hang(&member.node).is_some();
+    let is_cut_off = || member.node.leader().is_none() || member.node.hang().is_some();
     missing(is_cut_off, member.limits.election_timeout).await;
     Error::NoLeader.into()
 }
