@@ -5,6 +5,7 @@
 //! - [`leaders`]: changes and loss of the leader, and their effect on pending requests;
 //! - [`leader_exit`]: elections that do not wait for the timeout; [`priorities`]: which member leads;
 //! - [`deposed_leader`]: reads and keepalives at a leader that is cut off;
+//! - [`cut_off`]: the clients of a member that can't serve;
 //! - [`stop_wait`]: members that are asked to stop while the others need them;
 //! - [`faults`]: kills, pauses and network faults under a load whose history is checked;
 //!   [`all_apis`]: the same with the v2 API and the gateway;
@@ -19,6 +20,7 @@
 mod all_apis;
 mod certificate;
 mod corruption_check;
+mod cut_off;
 mod defrag;
 mod deposed_leader;
 mod faults;

@@ -86,6 +86,17 @@ fn a_member_says_that_its_disk_was_lost_until_it_is_removed() {
     nodes[2].relaunch();
     let lost = wait_to_log(&nodes[2], "that its disk was lost", |report| report["lostDisk"] == true);
     assert_eq!(lost["state"], "waits");
+    assert_eq!(get(nodes[2].address(), "/readyz").unwrap().status, 503);
+    let all = format!(
+        "--endpoints={},{}",
+        nodes[2].config.client_url(),
+        nodes[0].config.client_url()
+    );
+    let printed = crate::quoratectl::fails(&["status", &all]);
+    assert!(
+        printed.contains(" waits ") && printed.contains("it has a quorum"),
+        "{printed}"
+    );
     let id = id_of(&nodes[0], "m2");
     assert_eq!(lost["memberId"], id);
     assert_eq!(lost["clusterId"], report(&nodes[0]).unwrap()["clusterId"]);

@@ -321,6 +321,7 @@ impl Client {
                 FailureKind::Unavailable if token.is_err() => true,
                 // A member says this only before it proposes.
                 FailureKind::Unavailable if pool.len() > 1 && status.is(quorate_types::Error::NoLeader) => true,
+                FailureKind::Unavailable if status.is(quorate_types::Error::TurnedAway) => true,
                 FailureKind::Unavailable => idempotent,
                 FailureKind::Refused => false,
             };
@@ -443,6 +444,9 @@ pub(crate) fn require_leader<T>(request: &mut Request<T>) {
 
 /// tonic calls each failure of a connection a transport error.
 fn explain_transport_error(status: Status) -> Status {
+    if status.is(quorate_types::Error::TurnedAway) {
+        return Status::unavailable("the member can't serve now: `quoratectl status` tells why");
+    }
     if let Some((_, status)) = status
         .message()
         .split_once("grpc-status header missing, mapped from HTTP status code ")

@@ -56,6 +56,8 @@ pub struct Target {
     /// `None`: DNS knows it.
     pub address: Option<IpAddr>,
     pub tls: Option<Arc<ClientTls>>,
+    /// The client has other endpoints.
+    pub has_alternatives: bool,
 }
 
 /// Connects to `target`. The caller sets the deadline.
@@ -77,7 +79,7 @@ pub async fn open(target: &Target) -> Result<(Channel, Closed), Error> {
         .keep_alive_timeout(PING_TIMEOUT)
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(4 << 20);
-    let (preface, accepted) = Preface::new(url.is_tls());
+    let (preface, accepted) = Preface::new(url.is_tls(), target.has_alternatives);
     let connection = Connection {
         io,
         preface,

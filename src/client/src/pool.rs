@@ -75,6 +75,7 @@ impl Pool {
                 url: url.clone(),
                 address,
                 tls: tls.clone(),
+                has_alternatives: urls.len() > 1,
             };
             tasks.spawn(maintain_connection(at, target, links.clone(), opened.clone()));
         }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use quorate_runtime::tls::explain;
 use tokio::sync::oneshot;
 
-/// Without TLS, a silent server gets requests after this time. It may be starting, and the request's timeout decides
-/// how long to wait for it.
+/// Without TLS, a silent server gets requests after this time, unless the client has other endpoints. It may be starting,
+/// and the request's timeout decides how long to wait for it.
 const PREFACE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The reason why the server's preface did not arrive.
@@ -39,13 +39,13 @@ pub struct Preface {
 
 impl Preface {
     /// The future resolves when the connection can be used, or with the reason why it can't.
-    pub fn new(is_tls: bool) -> (Self, impl Future<Output = Result<(), Error>>) {
+    pub fn new(is_tls: bool, has_alternatives: bool) -> (Self, impl Future<Output = Result<(), Error>>) {
         let (sender, receiver) = oneshot::channel();
         let accepted = async move {
             tokio::select! {
                 biased;
                 outcome = receiver => outcome.unwrap_or(Err(Error::Dropped)),
-                () = tokio::time::sleep(PREFACE_TIMEOUT), if !is_tls => Ok(()),
+                () = tokio::time::sleep(PREFACE_TIMEOUT), if !is_tls && !has_alternatives => Ok(()),
             }
         };
         let outcome = Some(sender);

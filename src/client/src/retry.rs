@@ -1,7 +1,7 @@
 //! Decides whether a failed request may be retried. The rules are those of etcd's Go client:
 //!
 //! * A request that no server processed is sent again. Either it never left, or the server refused it while closing.
-//! * So is a request that a learner refused, if there are other endpoints.
+//! * So is a request that a member has turned away. One that a learner refused is sent again if there are other endpoints.
 //! * A read is also retried if the connection broke, or if the server has no leader or is stopping.
 //! * A write is not retried then, because the server may have applied it. Unlike etcd's client, this one takes it to
 //!   another endpoint if a member has no leader.

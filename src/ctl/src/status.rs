@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
-use futures_util::future::{try_join, try_join_all};
+use anyhow::{Result, bail};
+use futures_util::future::{join, join_all, try_join, try_join_all};
 use quorate_client::{Client, ClientTls, Code, endpoint, is_listening, server_expiry};
 use quorate_pki::text::printable_lines;
 use quorate_runtime::tls::Expiry;
@@ -62,6 +62,9 @@ struct Answer {
     /// `None` for etcd. The status has only the version of etcd that Quorate is compatible with.
     quorate_version: Option<String>,
     lineage: Option<String>,
+    /// What the member does instead of serving, such as `starts`.
+    state: Option<String>,
+    reasons: Vec<String>,
 }
 
 impl Answer {
@@ -71,6 +74,8 @@ impl Answer {
             status,
             quorate_version: None,
             lineage: None,
+            state: None,
+            reasons: Vec::new(),
         }
     }
 
@@ -79,7 +84,16 @@ impl Answer {
         let errors = self.status.iter().flat_map(|status| &status.errors).map(String::as_str);
         // The alarms and the leader are shown for the whole cluster.
         let is_own = |error: &&str| !error.starts_with("memberID:") && *error != Error::NoLeader.text();
-        errors.filter(is_own).collect()
+        let mut faults = Vec::from_iter(self.reasons.iter().map(String::as_str));
+        faults.extend(
+            errors
+                .filter(is_own)
+                .filter(|error| !self.reasons.iter().any(|reason| reason == error)),
+        );
+        if faults.is_empty() && self.state.is_some() {
+            faults.push("it does not serve yet");
+        }
+        faults
     }
 
     fn sighting(&self) -> Option<Sighting<'_>> {
@@ -124,9 +138,12 @@ impl Arguments {
     async fn show(&self, output: &mut Output) -> Result<()> {
         let client = self.global.client().await?;
         let listed = client.send(MemberListRequest { linearizable: false }).await;
-        let listed = listed.map_err(|status| anyhow!("{}", status.message()))?;
         let endpoints = self.global.endpoints().await?;
         let mut endpoints = Vec::from_iter(endpoints.iter().map(|url| endpoint::without_login(url)));
+        let listed = match listed {
+            Ok(listed) => listed,
+            Err(status) => bail!("{}{}", status.message(), self.reasons_of(&endpoints).await),
+        };
         endpoints.retain(|url| {
             !listed
                 .members
@@ -203,6 +220,19 @@ impl Arguments {
         Ok(())
     }
 
+    /// What the processes that give no member list say about themselves, to be appended to the error.
+    async fn reasons_of(&self, urls: &[String]) -> String {
+        let pages = join_all(urls.iter().map(|url| self.member_page(url))).await;
+        let mut text = String::new();
+        for (url, page) in urls.iter().zip(pages) {
+            let reasons = page.iter().filter_map(|page| page["reasons"].as_array()).flatten();
+            for reason in reasons.filter_map(serde_json::Value::as_str) {
+                text += &printable_lines(&format!("; {url}: {reason}"));
+            }
+        }
+        text
+    }
+
     async fn require_one_cluster(&self, first: &[Sighting<'_>]) -> Result<()> {
         let twins = first
             .iter()
@@ -240,15 +270,20 @@ impl Arguments {
 
     async fn query(&self, url: String) -> Result<Answer> {
         let client: Client = self.global.client_for(vec![url.clone()])?.within(MEMBER_TIMEOUT);
-        let status = client.send(StatusRequest {}).await;
+        // A member that gives no status yet has the page all the same.
+        let (status, page) = join(client.send(StatusRequest {}), self.member_page(&url)).await;
         let mut answer = Answer::new(url, status.map_err(|status| status.message().to_owned()));
-        if answer.status.is_err() {
-            return Ok(answer);
-        }
-        if let Some(page) = self.member_page(&answer.url).await {
+        if let Some(page) = page {
+            answer.state = page["state"]
+                .as_str()
+                .filter(|state| *state != "serves")
+                .map(str::to_owned);
+            answer.reasons = serde_json::from_value(page["reasons"].clone()).unwrap_or_default();
             answer.quorate_version = page["version"].as_str().map(str::to_owned);
             answer.lineage = page["lineage"].as_str().map(str::to_owned);
-        } else if let Ok(status) = client.send(ReplicationStatusRequest {}).await {
+        } else if answer.status.is_ok()
+            && let Ok(status) = client.send(ReplicationStatusRequest {}).await
+        {
             // With `--listen-client-http-urls`, this URL serves only gRPC.
             answer.lineage = (status.lineage != 0).then(|| format!("{:x}", status.lineage));
         }
@@ -369,7 +404,12 @@ fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMe
     for report in all {
         let loss = report.audit_error.as_ref();
         let loss = loss.map(|error| format!("its audit log is losing lines: {error}"));
-        let error = report.answer.status.as_ref().err();
+        let error = report
+            .answer
+            .status
+            .as_ref()
+            .err()
+            .filter(|_| report.answer.state.is_none());
         let others = error.into_iter().chain(&loss).chain(&report.warnings);
         for why in report.answer.faults().into_iter().chain(others.map(String::as_str)) {
             let text = printable_lines(&format!("{}: {why}", shown_name(&report.member)));
@@ -414,6 +454,7 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         url,
         status,
         quorate_version,
+        state,
         ..
     } = &report.answer;
     let certificate = match report.certificate_secs {
@@ -426,7 +467,12 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
     let id = plain(format!("{:x}", member.id));
     let url = plain(printable_lines(url));
     let Ok(status) = status else {
-        let role = Cell("unreachable".to_owned(), Severity::Bad);
+        let role = Cell(
+            state
+                .as_deref()
+                .map_or("unreachable".to_owned(), |state| printable_lines(state).to_string()),
+            Severity::Bad,
+        );
         let unknown = || plain("?");
         return [
             name,
@@ -441,13 +487,16 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         ];
     };
     let role = match (status.leader == member.id, member.is_learner) {
+        _ if let Some(state) = state => Cell(printable_lines(state).to_string(), Severity::Bad),
         (true, _) => Cell("leader".to_owned(), Severity::Good),
         (false, true) => plain("learner"),
         (false, false) => plain("follower"),
     };
-    let version = quorate_version
-        .clone()
-        .unwrap_or_else(|| format!("api-{}", status.version));
+    let version = match (quorate_version, state) {
+        (Some(version), _) => version.clone(),
+        (None, Some(_)) => "?".to_owned(),
+        (None, None) => format!("api-{}", status.version),
+    };
     let behind = newest.saturating_sub(status.raft_applied_index);
     let severity = if behind > LAG_WARNING_ENTRIES {
         Severity::Warning

@@ -67,6 +67,7 @@ pub struct Gate(watch::Receiver<Admits>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Admits {
     Nothing,
+    Probes,
     Grpc,
     All,
 }
@@ -100,6 +101,11 @@ impl Gate {
         self.wait_for(Admits::Grpc).await;
     }
 
+    /// [`Gate::pass`] for a request of HTTP/1.
+    pub(crate) async fn pass_probes(&mut self) {
+        self.wait_for(Admits::Probes).await;
+    }
+
     async fn wait_for(&mut self, needed: Admits) {
         if self.0.wait_for(|admits| *admits >= needed).await.is_err() {
             std::future::pending::<()>().await;
@@ -112,7 +118,12 @@ impl GateKey {
         self.0.send_replace(Admits::All);
     }
 
-    /// Admits connections of HTTP/2, while requests of HTTP/1 go on waiting.
+    /// Serves probes, and turns the other requests of HTTP/1 away.
+    pub fn open_for_probes(&self) {
+        self.0.send_modify(|admits| *admits = Admits::Probes.max(*admits));
+    }
+
+    /// Also admits connections of HTTP/2, a little late.
     pub fn open_for_grpc(&self) {
         self.0.send_modify(|admits| *admits = Admits::Grpc.max(*admits));
     }

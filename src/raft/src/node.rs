@@ -9,7 +9,7 @@
 //! * [`own_writes`] — keeps a snapshot from deleting writes that only this member has;
 //! * [`election_timer`] — the election timeout; [`leader_exit`] — an earlier election when the leader has exited;
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
-//! * [`health`] — how this member and its peers are doing;
+//! * [`health`] — how this member and its peers are doing; [`outage`] — when its clients should go to others;
 //! * [`leader_review`] — hands over when another voter should lead, by what [`voter_probes`] and [`link_survey`] have
 //!   found, and after [`handover_delay`]; [`leader_transfer`] — transfers leadership;
 //! * [`quorum_warnings`] — logs when and why no write can commit;
@@ -49,6 +49,7 @@ mod link_survey;
 mod log_purge;
 mod membership;
 mod new_history;
+mod outage;
 mod own_writes;
 pub mod peer_requests;
 mod quorum_warnings;
@@ -97,6 +98,7 @@ use tokio::time::Instant;
 pub use leader_transfer::TransferError;
 pub use leases::{Authorized, LeaseError};
 pub use new_history::bump_command;
+pub use outage::Outage;
 pub use start::{APPLY_WINDOW, RaftRuntime, StartError};
 
 /// How this member identifies itself to its peers.
@@ -219,6 +221,7 @@ pub(crate) struct Shared {
     pub quarantined: AtomicBool,
     /// The last message from a leader.
     pub last_contact: Mutex<Option<LastLeaderContact>>,
+    outage: tokio::sync::watch::Sender<Option<Outage>>,
     peer_health: Arc<health::PeerHealth>,
     observations: Mutex<voter_probes::Observations>,
     survey: link_survey::LinkSurvey,

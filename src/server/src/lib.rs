@@ -9,6 +9,7 @@
 //! * `access` — authentication and authorization;
 //! * `api` — the gRPC services, the v2 API, the console and the HTTP endpoints;
 //! * `hanging_disks` — what a member refuses while a disk hangs; `fence` — what it refuses after a cutover;
+//! * `outage` — turns calls away while this member can't serve;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `standby` — whether a standby is complete and current;
 //! * `member_changes` — changes of the cluster's membership;
@@ -28,6 +29,7 @@ mod hanging_disks;
 mod integrity;
 mod member;
 mod member_changes;
+mod outage;
 mod quota;
 mod readers;
 mod rehearsal;

@@ -2,6 +2,7 @@
 //! every response.
 
 use crate::access::authentication::Users;
+use crate::outage;
 use crate::quota::NospaceProposal;
 use crate::quota::memory::MemoryQuota;
 use crate::readers::Readers;
@@ -204,7 +205,7 @@ impl Member {
             } else {
                 Principal::Unnamed
             };
-            let outcome = self.propose(&principal, command).await?;
+            let outcome = self.submit(&principal, command).await?;
             // Authentication was enabled already, and this member did not know it yet. It does by now.
             if is_auth_enabled || outcome.result != Err(Error::UserEmpty) {
                 if let Some(audit) = self.activity.audit() {
@@ -225,9 +226,14 @@ impl Member {
         self.propose_own(&Command::AlarmSet(set)).await
     }
 
-    /// Sends a command through the log and waits until this member has applied it. The principal comes from
+    /// Sends a client's command through the log and waits until this member has applied it. The principal comes from
     /// [`crate::access`].
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
+        outage::turn_away(self).await?;
+        self.submit(principal, command).await
+    }
+
+    async fn submit(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
         let level = level_of(command);
         if self.store.level() < level {
             // Boxed, because few requests get here.
@@ -337,14 +343,13 @@ impl Member {
             return Ok(());
         }
         let mut timer = BarrierTimer::start(barrier);
-        let deadline = timer.began() + self.limits.request_timeout;
-        match tokio::time::timeout_at(deadline.into(), barrier.pass_round()).await {
-            Ok(Ok(passed)) => {
+        match outage::await_leader(self, timer.began().into(), pin!(barrier.pass_round())).await? {
+            Some(Ok(passed)) => {
                 timer.passed(passed);
                 Ok(())
             }
-            Ok(Err(BarrierError::Stopped)) => Err(Error::Stopped.into()),
-            Err(_) => Err(Error::Timeout.into()),
+            Some(Err(BarrierError::Stopped)) => Err(Error::Stopped.into()),
+            None => Err(Error::Timeout.into()),
         }
     }
 

@@ -180,6 +180,7 @@ fn start(
     let opened = runtime.block_on(async {
         tokio::select! {
             opened = start_member::open(config, &frontend, starting, opening.clone()) => opened,
+            never = start_member::answer_without_data(config, &frontend) => match never {},
             ended = events.next() => Ok(ControlFlow::Break(ended)),
         }
     });

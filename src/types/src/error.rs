@@ -94,6 +94,9 @@ catalogue! {
     MemberQuarantined = Unavailable, "this member's data differ from the cluster's, so it serves none: ask another member";
     /// Not in etcd, whose members keep serving behind a fence. Clients treat the cluster as down.
     Fenced = Unavailable, "this cluster is fenced, because it hands over to another one: point the clients at that one";
+    /// A member that can't serve has done nothing with the call. etcd's members never say it. But only after this text of
+    /// gRPC does etcd's client take a write to another endpoint.
+    TurnedAway = Unavailable, "there is no connection available";
     /// This and the next are not in etcd, whose members wait for their disk.
     LogHangs = Unavailable, "a sync of the log hangs";
     StoreHangs = Unavailable, "a commit of the store hangs";

@@ -58,8 +58,11 @@ fn late_acknowledgements_confirm_no_read() {
         }
         sleep(millis(200));
         cluster.links().heal_all();
-        let found = wait_for(async move { get.await.unwrap() }).unwrap();
-        assert_eq!(found.kvs[0].value, "new", "attempt {attempt}");
+        match wait_for(async move { get.await.unwrap() }) {
+            Ok(found) => assert_eq!(found.kvs[0].value, "new", "attempt {attempt}"),
+            // After a long election, the old leader has found that it is cut off.
+            Err(refusal) => assert_eq!(refusal.message(), "there is no connection available"),
+        }
         let _ = wait_for(in_flight);
     }
 }

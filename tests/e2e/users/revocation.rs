@@ -261,7 +261,7 @@ fn a_member_that_is_cut_off_serves_no_data_for_a_token() {
         ..Default::default()
     };
     let both = wait_for(async move { tokio::join!(alice.unary::<()>(RANGE, &read), first_events(alice.clone())) });
-    assert_eq!([both.0, both.1].map(refusal), ["etcdserver: request timed out"; 2]);
+    assert_eq!([both.0, both.1].map(refusal), ["there is no connection available"; 2]);
     assert_eq!(early.join().unwrap().unwrap_err().code(), Code::Unavailable);
 }
 

@@ -204,7 +204,8 @@ impl Client {
                 Err(status) => status,
             };
             let has_new_token = status.code() == Code::Unauthenticated && self.log_in_again().await;
-            let may_retry = has_new_token || retry == Retry::IfUnavailable && is_unavailable(&status);
+            let is_turned_away = retry != Retry::Never && status.message() == TURNED_AWAY;
+            let may_retry = has_new_token || is_turned_away || retry == Retry::IfUnavailable && is_unavailable(&status);
             if !may_retry || attempt == ATTEMPTS {
                 return Err(status);
             }
@@ -250,9 +251,12 @@ impl Client {
     }
 }
 
+/// After this text, etcd's client repeats even a write.
+const TURNED_AWAY: &str = "there is no connection available";
+
 /// Whether the failed request has certainly changed nothing and never will.
 pub fn certainly_not_applied(status: &Status) -> bool {
-    if came_from_transport(status) {
+    if came_from_transport(status) || status.message() == TURNED_AWAY {
         return was_not_processed(status);
     }
     let refused = matches!(
@@ -273,7 +277,7 @@ pub fn certainly_not_applied(status: &Status) -> bool {
 /// Whether no server processed the request: the client could not connect or did not send it, or the server refused the
 /// stream, had announced with GOAWAY that it would close the connection, or is a learner.
 pub fn was_not_processed(status: &Status) -> bool {
-    if status.message() == "etcdserver: rpc not supported for learner" {
+    if status.message() == "etcdserver: rpc not supported for learner" || status.message() == TURNED_AWAY {
         return true;
     }
     causes(status).any(|cause| {

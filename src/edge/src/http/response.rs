@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
+use futures_util::{StreamExt, stream};
 use http::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, StatusCode};
 
@@ -43,4 +44,22 @@ pub fn typed(status: StatusCode, content_type: &'static str, body: String) -> Re
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
+}
+
+/// Marks an error whose client should go to another member. Over HTTP/1.1, the connection then breaks after the text,
+/// because clients such as Patroni 3 change the member only after an error of the connection.
+#[derive(Clone, Copy, Debug)]
+pub struct BreakOff;
+
+/// Does what [`BreakOff`] asks for.
+pub(crate) fn break_off_if_marked(response: Response) -> Response {
+    if response.extensions().get::<BreakOff>().is_none() {
+        return response;
+    }
+    let failure = stream::once(async {
+        // Lets the library send the text first.
+        tokio::task::yield_now().await;
+        Err(axum::Error::new("the client should go to another member"))
+    });
+    response.map(|body| Body::from_stream(body.into_data_stream().chain(failure)))
 }

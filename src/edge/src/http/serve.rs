@@ -33,6 +33,7 @@ use tokio::time::Sleep;
 
 use self::socket::{Phase, Socket, State};
 use super::body::{ResponseBody, drain};
+use super::response::{BreakOff, break_off_if_marked, plain_error};
 use super::service::header_bytes;
 use super::websocket::{self, Upgrade};
 use super::{HttpService, RequestBody};
@@ -155,17 +156,24 @@ impl Http1 {
     }
 
     async fn respond(&self, busy: Busy, mut request: Request<Incoming>) -> Result<Response<TrackedBody>, !> {
+        let mut is_turned_away = false;
         if !self.gate.is_open() && !self.service.is_early(&request) {
             if self.service.opens_with_grpc(request.uri().path()) {
                 Box::pin(self.gate.clone().pass_grpc()).await;
             } else {
-                Box::pin(self.gate.clone().pass()).await;
+                Box::pin(self.gate.clone().pass_probes()).await;
+                is_turned_away = !self.gate.is_open() && !(self.service.is_probe)(request.uri());
             }
         }
         let upgraded = request.extensions_mut().remove::<OnUpgrade>();
         let expects_continue = request.headers().contains_key(EXPECT);
         let admitted = self.connection.admit(header_bytes(&request));
         let (mut response, rest) = match &admitted {
+            Ok(_) if is_turned_away => {
+                let mut response = plain_error(StatusCode::SERVICE_UNAVAILABLE, "this member does not serve yet");
+                response.extensions_mut().insert(BreakOff);
+                (response, Some(Body::new(request.into_body())))
+            }
             Ok(ticket) => {
                 let mut request = request.map(|body| RequestBody::new(ticket.clone(), Body::new(body)));
                 let rest = request.body_mut().return_rest();
@@ -193,7 +201,7 @@ impl Http1 {
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(response.map(|body| TrackedBody {
+        Ok(break_off_if_marked(response).map(|body| TrackedBody {
             body: ResponseBody::new(body, admitted.ok()),
             _busy: busy,
         }))

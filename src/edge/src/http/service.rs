@@ -31,6 +31,7 @@ pub struct HttpService {
     body_bytes_max: usize,
     handlers: Vec<(&'static str, Arc<dyn Handler>)>,
     early: Option<&'static str>,
+    pub(crate) is_probe: fn(&http::Uri) -> bool,
 }
 
 /// The future that [`Handler::handle`] returns.
@@ -71,6 +72,7 @@ impl HttpService {
             body_bytes_max,
             handlers: Vec::new(),
             early: None,
+            is_probe: |_| false,
         }
     }
 
@@ -83,6 +85,12 @@ impl HttpService {
     /// Responds to requests for this path even before the member serves.
     pub fn with_early(mut self, path: &'static str) -> Self {
         self.early = Some(path);
+        self
+    }
+
+    /// Responds to these requests once the gate is open for probes.
+    pub fn with_probes(mut self, is_probe: fn(&http::Uri) -> bool) -> Self {
+        self.is_probe = is_probe;
         self
     }
 

@@ -31,6 +31,9 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const TLS_HANDSHAKE: u8 = 0x16;
 /// How long a refused client may take to read the reason.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A member that serves only operators responds to HTTP/2 this late, so that a client with several endpoints chooses
+/// another one. It is well below etcdctl's dial timeout.
+const OPERATOR_DELAY: Duration = Duration::from_millis(500);
 
 /// The reason why a connection was not served.
 #[derive(Debug, thiserror::Error)]
@@ -160,6 +163,9 @@ async fn serve<A: Api>(
             biased;
             () = gate.pass_grpc() => {}
             () = stop.drain.cancelled() => return Ok(()),
+        }
+        if !gate.is_open() {
+            let _ = Box::pin(timeout(OPERATOR_DELAY, gate.pass())).await;
         }
     }
     let peer = |tls| PeerInfo { addr: address, tls };

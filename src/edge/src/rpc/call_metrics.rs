@@ -41,6 +41,9 @@ impl CallGuard {
         if let Some(record) = &self.record {
             record.failed(status);
         }
+        if status.is(quorate_types::Error::TurnedAway) {
+            self.conn.turned_away();
+        }
         self.done(status.code);
     }
 

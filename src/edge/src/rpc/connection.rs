@@ -190,13 +190,18 @@ where
     };
     let mut calls = FuturesUnordered::new();
     let mut drain = pin!(stop.drain.cancelled());
+    let mut unwanted = pin!(conn.unwanted.cancelled());
     let mut draining = false;
     let mut stall = Stall::new(rpc.limits.frame_deadline);
     // Header bytes received by the last time when no call waited to be accepted.
     let mut taken_up = 0;
     let ended = std::future::poll_fn(|cx| {
         // A client learns that its connection is stale before it gets a refusal, so it retries on a new one.
-        if !draining && (drain.as_mut().poll(cx).is_ready() || pause_detection::is_stale()) {
+        if !draining
+            && (drain.as_mut().poll(cx).is_ready()
+                || unwanted.as_mut().poll(cx).is_ready()
+                || pause_detection::is_stale())
+        {
             draining = true;
             h2.graceful_shutdown();
         }

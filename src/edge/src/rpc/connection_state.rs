@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use h2::RecvStream;
 use http::Request;
@@ -14,6 +15,7 @@ use super::{Limits, RpcObserver};
 use crate::admission::{Connection, Refusal, Ticket};
 use crate::http::service::header_bytes;
 use crate::peer_info::PeerInfo;
+use crate::stop::Signal;
 
 /// How many reply bodies of one connection may have a piece in memory at a time.
 const BODIES_MAX: usize = 8;
@@ -21,6 +23,8 @@ const BODIES_MAX: usize = 8;
 const HTTP_MAX: usize = 8;
 /// The same for requests whose responses are sent as they are produced, and may last as long as a watch.
 const HTTP_STREAMS_MAX: usize = 256;
+/// A client that is turned away reconnects at most this often, because each handshake costs CPU.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// State that the calls of one connection share.
 pub(crate) struct ConnectionState {
@@ -44,6 +48,9 @@ pub(crate) struct ConnectionState {
     header_bytes_max: usize,
     /// Calls that the client reset.
     pub(crate) resets: Resets,
+    opened: Instant,
+    /// Asks the client to open another connection.
+    pub(crate) unwanted: Signal,
 }
 
 /// The header bytes of an open call. They count until this is dropped.
@@ -99,7 +106,17 @@ impl ConnectionState {
             header_bytes: AtomicUsize::new(0),
             header_bytes_max: limits.open_header_bytes_max,
             resets: Resets::new(),
+            opened: Instant::now(),
+            unwanted: Signal::default(),
         })
+    }
+
+    /// Records that a call was turned away. A client that uses one connection at a time, or a load balancer, gets to
+    /// another member only by a new connection.
+    pub(crate) fn turned_away(&self) {
+        if self.opened.elapsed() >= RECONNECT_INTERVAL {
+            self.unwanted.cancel();
+        }
     }
 
     pub(crate) fn try_lease(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {

@@ -3,7 +3,7 @@
 use super::leader_tracking::{self, wait_for_exit};
 use super::{
     LeaderView, Node, NodeIdentity, Options, Shared, copied_files, election_timer, health, leader_exit, leader_review,
-    lease_checkpoints, lease_expiry, link_survey, log_purge, membership, quorum_warnings, v2_ticks,
+    lease_checkpoints, lease_expiry, link_survey, log_purge, membership, outage, quorum_warnings, v2_ticks,
 };
 use crate::divergence::OwnLog;
 use crate::handle::RoleWatch;
@@ -273,6 +273,7 @@ impl Node {
             stopping: AtomicBool::new(false),
             request_gate: RwLock::default(),
             committed_at_start,
+            outage: Default::default(),
             peer_health: Arc::default(),
             observations: Default::default(),
             survey: Default::default(),
@@ -323,6 +324,7 @@ impl Node {
         tasks.push(runtime::spawn(leader_review::run(shared.clone(), options.heartbeat)));
         tasks.push(runtime::spawn(leader_exit::run(shared.clone())));
         tasks.push(runtime::spawn(health::run(shared.clone())));
+        tasks.push(runtime::spawn(outage::run(shared.clone())));
         tasks.push(runtime::spawn(link_survey::run(shared.clone())));
         tasks.push(runtime::spawn(quorum_warnings::run(
             shared.clone(),

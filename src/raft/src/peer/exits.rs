@@ -1,7 +1,7 @@
 //! The peers whose processes seem to have ended: their connections have closed, and a new dial was refused.
 //!
 //! This is only a hint, because a proxy or a firewall can do the same for a member that runs. It lets an election begin
-//! early, and nothing else may rely on it.
+//! early and clients wait for a restart, and nothing else may rely on it.
 
 use crate::runtime::watch;
 use std::collections::BTreeMap;

@@ -9,6 +9,7 @@ use crate::plan::Plan;
 use crate::world::{World, in_world};
 use futures_util::future::join_all;
 use quorate_raft::Node;
+use quorate_raft::node::Outage;
 use quorate_store::command::Command;
 use quorate_store::planted_bugs::{Bug, plant};
 use quorate_types::MemberId;
@@ -403,5 +404,34 @@ fn the_only_member_that_reaches_all_takes_over_with_a_slow_disk() {
         let period = 7 * ELECTION;
         tokio::join!(longest_wait(&world, 1, period), longest_wait(&world, 3, period));
         assert_eq!(world.leader(), Some(3));
+    });
+}
+
+#[test]
+fn a_member_has_an_outage_only_while_others_may_serve() {
+    in_world(0, false, calm(3), async |world| {
+        led_by_first(&world).await;
+        let outages = || [1, 2, 3].map(|id| world.serving(id).and_then(|(_, node)| node.outage()));
+        for other in [1, 2] {
+            Fault::Cut(3, other).inject(&world);
+        }
+        sleep(6 * ELECTION).await;
+        assert_eq!(outages(), [None, None, Some(Outage::CutOff)]);
+        world.env.net.heal();
+        sleep(2 * ELECTION).await;
+        assert_eq!(outages(), [None; 3]);
+
+        // It still hears its leader.
+        Fault::ApplyHangs(3).inject(&world);
+        longest_wait(&world, 1, world.env.proposal_ttl - ELECTION).await;
+        assert_eq!(outages(), [None; 3]);
+        longest_wait(&world, 1, 3 * ELECTION).await;
+        assert_eq!(outages(), [None, None, Some(Outage::Behind)]);
+
+        for other in [1, 3] {
+            world.crash(other, Crash::Kill);
+        }
+        sleep(6 * ELECTION).await;
+        assert_eq!(outages(), [None; 3]);
     });
 }

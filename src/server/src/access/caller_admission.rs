@@ -49,7 +49,7 @@ pub(super) fn identify_by_recovery_token(
     let user = token.and_then(|token| member.users.recovery.user(token.expose().as_ref(), auth_revision));
     let user = user.ok_or(Error::InvalidAuthToken)?;
     if !login_without_quorum::allows(method) {
-        return Err(Error::NoLeader);
+        return Err(member.node.outage().map_or(Error::NoLeader, |_| Error::TurnedAway));
     }
     Ok(CallerIdentity {
         permissions: member.store.user_permissions(user.as_bytes()),

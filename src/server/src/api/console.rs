@@ -162,6 +162,10 @@ impl Handler for Console {
     fn handle<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let mut response = self.route(request, peer).await;
+            // The page has no other member to go to.
+            response
+                .extensions_mut()
+                .remove::<quorate_edge::http::response::BreakOff>();
             for (name, value) in SECURITY_HEADERS {
                 response.headers_mut().insert(name, HeaderValue::from_static(value));
             }

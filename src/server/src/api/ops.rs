@@ -25,10 +25,10 @@ use axum::response::Response;
 use axum::routing::any;
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode, Uri};
 use quorate_edge::admission::ANONYMOUS_BYTES_MAX;
 use quorate_edge::http::response::{method_not_allowed, typed};
-use quorate_edge::http::{HttpService, gzip};
+use quorate_edge::http::{HttpService, Query, gzip};
 use quorate_types::version::ETCD_VERSION;
 
 use self::node_state_trait::{NodeState, Probe};
@@ -56,7 +56,18 @@ pub fn client(ops: Ops, more: Router) -> HttpService {
         .route("/version", any(version))
         .route("/debug/vars", any(debug_vars))
         .with_state(Arc::new(ops));
-    HttpService::new(router.merge(more), ANONYMOUS_BYTES_MAX).with_early(member_report::PATH)
+    HttpService::new(router.merge(more), ANONYMOUS_BYTES_MAX)
+        .with_early(member_report::PATH)
+        .with_probes(is_probe)
+}
+
+/// `/health?serializable=true` is none, because it would tell a load balancer that a starting member serves.
+fn is_probe(uri: &Uri) -> bool {
+    match uri.path().split('/').nth(1) {
+        Some("health") => Query::of(uri).first("serializable") != Some("true"),
+        Some("readyz" | "livez" | "metrics") => true,
+        _ => false,
+    }
 }
 
 /// A peer port: only the endpoints that members query before they are connected, and neither probes nor metrics.

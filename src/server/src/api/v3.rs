@@ -29,6 +29,7 @@ use crate::access;
 use crate::access::revocation::{await_leader, until_revoked};
 use crate::fence::until_raised;
 use crate::member::{Member, refuse_if_stale};
+use crate::outage;
 use crate::tenants::Tenant;
 use crate::tenants::watchers::Permit;
 use bytes::Bytes;
@@ -60,17 +61,13 @@ impl Services {
         Self { state, has_reflection }
     }
 
-    /// Holds a call back while the member has not begun to serve, unless an operator needs it without a quorum.
-    async fn wait_until_serving(&self, method: Method, call: &CallContext) -> Result<(), Status> {
+    /// Turns a call away while the member has not begun to serve, unless an operator needs it without a quorum.
+    async fn refuse_while_starting(&self, method: Method) -> Result<(), Error> {
         let member = self.state.started_member().ok_or(Error::Stopped)?;
         if access::login_without_quorum::allows(method) {
             return Ok(());
         }
-        let serving = tokio::time::timeout(member.limits.request_timeout, self.state.serving_member());
-        if call.caller().requires_leader() || serving.await.is_err() {
-            return Err(Error::NoLeader.into());
-        }
-        Ok(())
+        outage::turn_away(member).await
     }
 
     /// Makes the checks of etcd's interceptors, in their order. `message` is the request of a unary call.
@@ -143,7 +140,7 @@ impl rpc::Api for Services {
 impl Services {
     async fn serve_unary(&self, method: Method, call: &CallContext, message: Bytes) -> Result<Reply, Status> {
         if self.state.member().is_none() {
-            waiting(Step::Quorum, Box::pin(self.wait_until_serving(method, call))).await?;
+            Box::pin(self.refuse_while_starting(method)).await?;
         }
         let member = self.admit(method, call, Some(&message))?;
         let mut tracked = Tracked::begin(&member.activity, member.limits.txn_ops, method, call, message.clone());
@@ -171,7 +168,7 @@ impl Services {
         outgoing: Outgoing,
     ) -> Result<(), Status> {
         if self.state.member().is_none() {
-            waiting(Step::Quorum, Box::pin(self.wait_until_serving(method, &call))).await?;
+            Box::pin(self.refuse_while_starting(method)).await?;
         }
         let member = self.admit(method, &call, None)?;
         let mut message = Bytes::new();

@@ -11,7 +11,7 @@ use crate::api::ops::node_state::State;
 use crate::integrity::initial_check;
 use crate::member::Member;
 use anyhow::Context;
-use quorate_cluster::bootstrap::startup_status::StartupStatus;
+use quorate_cluster::bootstrap::startup_status::{Stage, StartupStatus};
 use quorate_cluster::bootstrap::{self, Sources, auto, conversion};
 use quorate_config::{Config, INITIAL_CORRUPT_CHECK};
 use quorate_datadir::convert::EtcdDirectory;
@@ -78,7 +78,7 @@ pub(super) async fn open(
     }
     let joined = tokio::select! {
         joined = join(&member, config, frontend, was_here) => joined?,
-        never = admit_operators(&member, frontend), if was_here => match never {},
+        never = answer_while_waiting(&member, frontend, was_here) => match never {},
     };
     if joined.is_continue() {
         force_new_cluster::use_up(config);
@@ -146,16 +146,31 @@ async fn join(
     publish::publish(member, config, state).await
 }
 
-/// Opens the client ports for gRPC if the quorum is lost, so that an operator gets the status and a snapshot. They stay
+/// Keeps clients from waiting for a member that itself waits for its cluster or for an operator.
+pub(super) async fn answer_without_data(config: &Config, frontend: &Frontend) -> ! {
+    loop {
+        tokio::time::sleep(config.election_timeout * 3).await;
+        if frontend.state.stage() != Stage::Starting {
+            frontend.gate.open_for_probes();
+        }
+    }
+}
+
+/// Keeps clients from waiting for a start that takes long.
+///
+/// The client ports open for gRPC only if the quorum is lost, so that an operator gets the status and a snapshot. They stay
 /// closed while another member serves, because clients use only the endpoints that accept their connections.
-async fn admit_operators(member: &Member, frontend: &Frontend) -> ! {
+async fn answer_while_waiting(member: &Member, frontend: &Frontend, was_here: bool) -> ! {
     loop {
         tokio::time::sleep(member.limits.election_timeout * 3 / 2).await;
-        let others_serve = member.handshake.contacts().values().any(|peer| peer.state.serving);
-        if member.node.has_lost_quorum() && !others_serve {
+        if member.handshake.contacts().values().any(|peer| peer.state.serving) {
+            frontend.gate.open_for_probes();
+        } else if was_here && member.node.has_lost_quorum() {
             info!("no quorum responds; until one does, clients get only the status, the member list and snapshots");
             frontend.gate.open_for_grpc();
             std::future::pending::<()>().await;
+        } else if member.node.outage().is_some() {
+            frontend.gate.open_for_probes();
         }
     }
 }

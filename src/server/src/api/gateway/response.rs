@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
+use quorate_edge::http::response::BreakOff;
 use quorate_runtime::pause_detection;
 use quorate_types::{Code, Error, Status};
 use tokio::sync::mpsc;
@@ -37,7 +38,7 @@ pub fn refuse(status: &Status) -> Response {
     put_text(&status.message, &mut text);
     text.push(b',');
     put_status(status, &mut text);
-    let mut response = with_status(http_status(status.code), text);
+    let mut response = with_error(status, text);
     if status.code == Code::Unauthenticated
         && let Ok(message) = HeaderValue::try_from(&*status.message)
     {
@@ -48,7 +49,15 @@ pub fn refuse(status: &Status) -> Response {
 
 /// The response to a streaming call that failed before its first message.
 pub fn refuse_stream(status: &Status) -> Response {
-    with_status(http_status(status.code), last_line(status))
+    with_error(status, last_line(status))
+}
+
+fn with_error(status: &Status, text: Vec<u8>) -> Response {
+    let mut response = with_status(http_status(status.code), text);
+    if status.is(Error::TurnedAway) {
+        response.extensions_mut().insert(BreakOff);
+    }
+    response
 }
 
 fn with_status(status: StatusCode, body: impl Into<Body>) -> Response {

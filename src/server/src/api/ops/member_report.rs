@@ -123,7 +123,8 @@ impl Report {
         }
     }
 
-    /// Adds the position of the member's log. Without a leader, it also adds why peers that respond have no link.
+    /// Adds the position of the member's log, and its outage. Without a leader, it also adds why peers that respond have
+    /// no link.
     pub fn with_log_of(mut self, member: &Member) -> Self {
         let last = member.handshake.last_entry();
         self.log = Some(Log {
@@ -133,7 +134,9 @@ impl Report {
             applied_index: member.node.status().applied,
             revision: member.store.revision().0,
         });
+        let outage = crate::outage::cause(member);
         if member.node.leader().is_some() {
+            self.reasons.extend(outage);
             return self;
         }
         self.may_be_copy = member.handshake.place() == Place::Doubted;
@@ -145,6 +148,7 @@ impl Report {
             let refusals = contacts.filter_map(|(id, peer)| Some((MemberId(id), peer.refusal?.text)));
             self.reasons
                 .extend(refusals.map(|(id, text)| format!("no link to member {id}: {text}")));
+            self.reasons.extend(outage);
         }
         self
     }

@@ -4,30 +4,29 @@
 use super::member_report::{Report, Serving, TlsFiles};
 use super::node_state_trait::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture, WayBackFuture};
 use crate::member::Member;
-use crate::{fence, hanging_disks};
+use crate::{fence, hanging_disks, outage};
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
 use quorate_cluster::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
 use quorate_cluster::bootstrap::conversion::{self, Switched};
 use quorate_cluster::bootstrap::peers::Membership;
-use quorate_cluster::bootstrap::startup_status::StartupStatus;
+use quorate_cluster::bootstrap::startup_status::{Stage, StartupStatus};
 use quorate_datadir::convert::WayBack;
 use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
-use quorate_types::{ClusterId, Error, MemberId, Status, version};
+use quorate_types::{ClusterId, Code, Error, MemberId, Status, version};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::SetOnce;
 
 /// Shared by all listeners. The member is added when it is ready to serve.
 pub struct State {
     /// `--name`
     name: String,
-    member: SetOnce<Arc<Member>>,
+    member: OnceLock<Arc<Member>>,
     /// The member from the moment when its consensus runs, which is before it serves.
     started: OnceLock<Arc<Member>>,
     member_source: OnceLock<MemberSource>,
@@ -64,7 +63,7 @@ impl State {
     pub fn new(name: &str, registry: &Registry) -> prometheus::Result<Self> {
         Ok(Self {
             name: name.to_owned(),
-            member: SetOnce::new(),
+            member: OnceLock::new(),
             started: OnceLock::new(),
             member_source: OnceLock::new(),
             listeners: OnceLock::new(),
@@ -116,6 +115,10 @@ impl State {
         *self.startup_status.lock() = startup_status;
     }
 
+    pub fn stage(&self) -> Stage {
+        self.startup_status.lock().stage
+    }
+
     /// Whether the member's open store began with a switch from etcd.
     pub fn is_converted(&self) -> bool {
         self.member_source
@@ -140,11 +143,6 @@ impl State {
 
     pub fn started_member(&self) -> Option<&Arc<Member>> {
         self.started.get()
-    }
-
-    /// Waits until the member serves.
-    pub async fn serving_member(&self) -> &Arc<Member> {
-        self.member.wait().await
     }
 
     pub fn member(&self) -> Option<&Arc<Member>> {
@@ -223,6 +221,9 @@ impl NodeState for State {
             let member = self.member().ok_or(Error::Timeout)?;
             // A read needs no sync, so it would succeed although no write does.
             hanging_disks::check_health(member)?;
+            if let Some(cause) = outage::cause(member) {
+                return Err(Status::new(Code::Unavailable, cause));
+            }
             fence::linearize(member, &http::HeaderMap::new()).await?;
             probe(member)
         })

@@ -3,6 +3,7 @@
 
 use axum::response::Response;
 use quorate_edge::admission;
+use quorate_edge::http::response::BreakOff;
 use quorate_store::tables::v2::{event, json};
 use quorate_types::{Code, Error as ApiError, Status};
 
@@ -92,6 +93,9 @@ impl KeyError {
         response::number(&mut response, response::ETCD_INDEX, self.index);
         if let Some(outcome) = self.outcome {
             response.extensions_mut().insert(outcome);
+        }
+        if self.cause == ApiError::TurnedAway.text().as_bytes() && self.number == Refusal::Internal as u16 {
+            response.extensions_mut().insert(BreakOff);
         }
         if let Some(refusal) = &self.refusal {
             response.extensions_mut().insert(Status::clone(refusal));

@@ -3,6 +3,7 @@
 use super::{decode, decode_command, reply};
 use crate::access::{self, Secret, v2_root};
 use crate::member::Member;
+use crate::outage;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -43,11 +44,26 @@ pub async fn authenticate(member: &Arc<Member>, caller: Caller<'_>, message: Byt
     let request: pb::AuthenticateRequest = decode(member, caller, Method::AuthAuthenticate, message)?;
     let pb::AuthenticateRequest { name, password } = request;
     let password = Secret::from(password);
+    let may_recover = may_log_in_without_quorum(member, &name);
+    let barrier = async {
+        if !may_recover {
+            outage::turn_away(member).await?;
+        }
+        let linearized = member.linearize().await;
+        // The check of the password takes longer than a refusal. And a client would repeat a wrong one at once.
+        if may_recover
+            && member.node.has_lost_quorum()
+            && linearized.as_ref().is_err_and(|error| error.is(Error::TurnedAway))
+        {
+            tokio::time::sleep(member.limits.request_timeout).await;
+        }
+        linearized
+    };
     tokio::select! {
         biased;
         // The user may have been added a moment ago, on another member.
-        linearized = member.linearize() => linearized?,
-        Some(token) = Box::pin(recovery_token(member, caller, &name, &password)) => {
+        linearized = barrier => linearized?,
+        Some(token) = Box::pin(recovery_token(member, caller, &name, &password)), if may_recover => {
             let header = Some(member.header_now());
             return reply(&pb::AuthenticateResponse { header, token });
         }
@@ -95,16 +111,23 @@ fn login_without_auth(member: &Member, caller: Caller<'_>) -> Result<RpcReply, S
     })
 }
 
+fn may_log_in_without_quorum(member: &Member, name: &str) -> bool {
+    if member.store.auth_revision().is_none() {
+        return v2_root::is_required(&member.store);
+    }
+    let permissions = member.store.user_permissions(name.as_bytes());
+    permissions.is_some_and(|permissions| permissions.is_root)
+}
+
 /// Waits until the quorum is lost, and then logs an administrator in by this member's own data.
 async fn recovery_token(member: &Member, caller: Caller<'_>, name: &str, password: &Secret) -> Option<String> {
     member.quorum_lost().await;
     if member.store.auth_revision().is_none() {
         return v2_root::log_in(member, caller, name, password).await;
     }
-    member
-        .store
-        .user_permissions(name.as_bytes())
-        .filter(|permissions| permissions.is_root)?;
+    if !may_log_in_without_quorum(member, name) {
+        return None;
+    }
     let login = member
         .users
         .log_in(&member.store, address(caller), name, password.clone());

@@ -92,7 +92,7 @@ pub async fn observe(
     let queue = Queue::of(&request.name);
     tokio::select! {
         ended = follow(member, caller, &queue, outgoing) => ended,
-        lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
+        lost = require_leader::lost(member, caller) => Err(lost),
     }
 }
 

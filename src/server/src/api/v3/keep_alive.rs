@@ -21,7 +21,7 @@ const RESPONSES_PER_SEND: usize = 64;
 pub async fn serve(member: &Member, caller: Caller<'_>, incoming: Incoming, outgoing: Outgoing) -> Result<(), Status> {
     tokio::select! {
         ended = renew_all(member, caller, incoming, outgoing) => ended,
-        lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
+        lost = require_leader::lost(member, caller) => Err(lost),
     }
 }
 

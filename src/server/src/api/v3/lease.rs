@@ -3,6 +3,7 @@
 use super::{decode, decode_command, mismatched, reply};
 use crate::access;
 use crate::member::Member;
+use crate::outage;
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Method, Reply as RpcReply};
@@ -78,6 +79,7 @@ pub async fn revoke(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
 pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let request = pb::LeaseTimeToLiveRequest::decode(message).map_err(transport::bad_message)?;
     access::admit(member, caller, Method::LeaseTimeToLive, &request).await?;
+    outage::turn_away(member).await?;
     if member.node.leader().is_none() {
         return Err(Error::NoLeader.into());
     }
@@ -133,10 +135,10 @@ pub async fn leases(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
 
 /// Limits the time for a request to the leader.
 pub async fn with_timeout<T>(member: &Member, request: impl Future<Output = T>) -> Result<T, Status> {
-    match tokio::time::timeout(member.limits.request_timeout, request).await {
-        Ok(response) => Ok(response),
-        Err(_) if member.node.leader().is_none() => Err(Error::NoLeader.into()),
-        Err(_) => Err(Error::Timeout.into()),
+    match outage::await_leader(member, tokio::time::Instant::now(), std::pin::pin!(request)).await? {
+        Some(response) => Ok(response),
+        None if member.node.leader().is_none() => Err(Error::NoLeader.into()),
+        None => Err(Error::Timeout.into()),
     }
 }
 

@@ -73,7 +73,7 @@ pub async fn serve(
         ended = requests(member, caller, &stream, &login, &prefix, &permits, incoming) => ended,
         Err(outdated) = login.confirm(member, caller), if may_be_revoked => Err(outdated),
         ended = responses(guard, &stream, &login, &prefix, &permits, outgoing) => ended,
-        lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
+        lost = require_leader::lost(member, caller) => Err(lost),
     }
 }
 
