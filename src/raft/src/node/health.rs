@@ -91,7 +91,7 @@ impl Node {
 
     /// The members whose log hangs, this one included. They stay connected and apply entries, but add nothing to a quorum.
     pub fn with_hanging_log(&self) -> BTreeSet<u64> {
-        let peers = self.shared.peers_health().into_iter();
+        let peers = self.shared.peers_health(AGE_MAX).into_iter();
         let disks = peers.map(|(id, health)| (id, health.disk()));
         let disks = disks.chain([(self.member(), self.shared.disk())]);
         disks
@@ -143,10 +143,12 @@ impl Shared {
         known.filter(|(at, _)| self.is_current(*at))
     }
 
-    pub(super) fn peers_health(&self) -> BTreeMap<u64, Health> {
+    /// The peers' records that are at most this old.
+    pub(super) fn peers_health(&self, age_max: Duration) -> BTreeMap<u64, Health> {
         let mut known = self.peer_health.0.lock();
         known.retain(|_, (at, _)| self.is_current(*at));
-        known.iter().map(|(id, (_, health))| (*id, health.clone())).collect()
+        let recent = known.iter().filter(|(_, (at, _))| at.elapsed() <= age_max);
+        recent.map(|(id, (_, health))| (*id, health.clone())).collect()
     }
 
     fn is_current(&self, at: Instant) -> bool {

@@ -12,8 +12,10 @@ use tracing::{info, warn};
 /// A member is cut off after this many election timeouts without a leader, but not before [`LEADERLESS_MIN`].
 const LEADERLESS_ELECTIONS: u32 = 2;
 
-/// By then the peers' records are newer than the loss of the leader.
 const LEADERLESS_MIN: Duration = Duration::from_secs(2);
+
+/// Less than that, so that no record from before the loss of the leader counts.
+const RECORD_AGE_MAX: Duration = Duration::from_millis(1500);
 
 /// The network reports a peer several times a second while it refuses connections.
 const EXIT_AGE_MAX: Duration = Duration::from_secs(1);
@@ -59,7 +61,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut awaited = 0;
     loop {
         ticks.tick().await;
-        let peers = shared.peers_health();
+        let peers = shared.peers_health(RECORD_AGE_MAX);
         let served = peers.values().filter(|health| health.has_leader);
         let served_upto = served.map(|health| health.applied()).max();
         leaderless = match shared.view.leader() {
