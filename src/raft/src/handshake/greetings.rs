@@ -19,6 +19,12 @@ use quorate_store::planted;
 use quorate_types::proto::quorate::peer::{Hello, MemberState, Pong, Refused, Welcome};
 use quorate_types::{Lineage, MemberId};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The health in an earlier pong of a connection is ignored. After a reset, the peer is still opening its own connections,
+/// so it would always report its link as down.
+const SETTLE_TIME: Duration = Duration::from_millis(400);
 
 /// How requests get to their responder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +39,7 @@ pub enum Route {
 pub struct CheckedLink {
     handshake: Arc<Handshake>,
     peer: u64,
+    opened: Instant,
     _reached: Option<Arc<Boot>>,
 }
 
@@ -41,7 +48,9 @@ impl CheckedLink {
     pub fn pong(&self, pong: &Pong, state: Option<&MemberState>) -> Result<(), Refused> {
         self.handshake.check(self.peer, state)?;
         self.handshake.contacts.record(self.peer, state, None);
-        if let (Some(node), Some(health)) = (self.handshake.node(), &pong.health) {
+        if let (Some(node), Some(health)) = (self.handshake.node(), &pong.health)
+            && self.opened.elapsed() >= SETTLE_TIME
+        {
             node.record_health(self.peer, (**health).clone());
         }
         Ok(())
@@ -160,6 +169,7 @@ impl Handshake {
         Ok(CheckedLink {
             handshake: self.clone(),
             peer,
+            opened: Instant::now(),
             _reached: reached.map(|now| self.contacts.reach(peer, Boot(now.boot))),
         })
     }
