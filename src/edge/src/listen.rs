@@ -15,7 +15,7 @@
 //! * [`limits`] — deadlines and caps for connections that have not authenticated;
 //! * `accept` — one task per listener;
 //! * `stale_connections` — separates the connections from before a long pause of the process from later ones;
-//! * `connection_limit` — limits the number of connections;
+//! * `connection_limit` — limits the number of connections; `peer_slots` — the same for the peer ports;
 //! * `connection` — an accepted connection until its protocol is known.
 //!
 //! Invariants: a connection that has not shown its protocol holds little more than its descriptor, and only for a
@@ -28,6 +28,7 @@ pub mod url;
 mod accept;
 mod connection;
 mod connection_limit;
+mod peer_slots;
 mod stale_connections;
 
 use std::pin::Pin;
@@ -42,11 +43,13 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 pub use self::limits::ListenLimits;
+pub use self::peer_slots::Claim;
 pub use self::socket::{BindError, Binding, SocketOptions, bind};
 pub use self::url::{ListenUrl, Scheme, UrlError};
 
 use self::connection_limit::Slots;
 use self::limits::HalfOpen;
+use self::peer_slots::PeerSlots;
 use crate::admission::Admission;
 use crate::http::HttpService;
 use crate::peer_info::PeerInfo;
@@ -64,6 +67,7 @@ pub struct Gate(watch::Receiver<Admits>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Admits {
     Nothing,
+    Probes,
     Grpc,
     All,
 }
@@ -97,6 +101,11 @@ impl Gate {
         self.wait_for(Admits::Grpc).await;
     }
 
+    /// [`Gate::pass`] for a request of HTTP/1.
+    pub(crate) async fn pass_probes(&mut self) {
+        self.wait_for(Admits::Probes).await;
+    }
+
     async fn wait_for(&mut self, needed: Admits) {
         if self.0.wait_for(|admits| *admits >= needed).await.is_err() {
             std::future::pending::<()>().await;
@@ -109,7 +118,12 @@ impl GateKey {
         self.0.send_replace(Admits::All);
     }
 
-    /// Admits connections of HTTP/2, while requests of HTTP/1 go on waiting.
+    /// Serves probes, and turns the other requests of HTTP/1 away.
+    pub fn open_for_probes(&self) {
+        self.0.send_modify(|admits| *admits = Admits::Probes.max(*admits));
+    }
+
+    /// Also admits connections of HTTP/2, a little late.
     pub fn open_for_grpc(&self) {
         self.0.send_modify(|admits| *admits = Admits::Grpc.max(*admits));
     }
@@ -154,7 +168,7 @@ pub type Served = Pin<Box<dyn Future<Output = Result<(), h2::Error>> + Send>>;
 /// Serves the HTTP/2 connections of a port that does not speak gRPC, such as the one for other members.
 pub trait Http2Port: Send + Sync {
     /// `stop` signals that the connection should close.
-    fn serve(&self, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop) -> Served;
+    fn serve(&self, io: Box<dyn Io>, peer: Arc<PeerInfo>, claim: Arc<Claim>, stop: Stop) -> Served;
 }
 
 /// The handlers behind a port.
@@ -244,6 +258,7 @@ pub struct Server {
     limits: ListenLimits,
     half_open: Arc<HalfOpen>,
     slots: Arc<Slots>,
+    peer_slots: Arc<PeerSlots>,
     admission: Arc<Admission>,
     /// For the tasks that own the listening sockets.
     accepting: Stop,
@@ -255,6 +270,7 @@ impl Server {
         Self {
             half_open: Arc::new(HalfOpen::new(&limits)),
             slots: Arc::new(Slots::new(&limits)),
+            peer_slots: Arc::new(PeerSlots::new(ListenLimits::PEER_CONNECTIONS)),
             admission: Admission::new(limits.admission.clone()),
             limits,
             accepting: Stop::default(),
@@ -272,6 +288,7 @@ impl Server {
             limits: self.limits.clone(),
             half_open: Arc::clone(&self.half_open),
             slots: Arc::clone(&self.slots),
+            peer_slots: Arc::clone(&self.peer_slots),
             admission: Arc::clone(&self.admission),
             accepting: Stop::default(),
             stop: Stop::default(),
@@ -283,12 +300,18 @@ impl Server {
         if binding.serves_tls() && service.tls.is_none() {
             warn!(address = %binding.address(), "https url without a certificate; its TLS connections are refused");
         }
+        let half_open = match service.port_kind {
+            PortKind::Client | PortKind::Metrics => Arc::clone(&self.half_open),
+            // The handshake of a peer must not wait behind those of clients.
+            PortKind::Peer => Arc::new(HalfOpen::new(&self.limits)),
+        };
         let listener = Arc::new(accept::Listener {
             plaintext: binding.serves_plaintext(),
             tls: binding.serves_tls().then(|| service.tls.clone()).flatten(),
             limits: self.limits.clone(),
-            half_open: Arc::clone(&self.half_open),
+            half_open,
             slots: Arc::clone(&self.slots),
+            peer_slots: Arc::clone(&self.peer_slots),
             admission: Arc::clone(&self.admission),
             stop: self.stop.clone(),
             service,

@@ -9,10 +9,9 @@
 //! * [`own_writes`] — keeps a snapshot from deleting writes that only this member has;
 //! * [`election_timer`] — the election timeout; [`leader_exit`] — an earlier election when the leader has exited;
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
+//! * [`health`] — how this member and its peers are doing; [`outage`] — when its clients should go to others;
 //! * [`leader_review`] — hands over when another voter should lead, by what [`voter_probes`] and [`link_survey`] have
 //!   found, and after [`handover_delay`]; [`leader_transfer`] — transfers leadership;
-//!   [`abdication`] — keeps a member whose entries did not arrive from leading again;
-//!   [`large_probe`] — finds links that lose only large packets;
 //! * [`quorum_warnings`] — logs when and why no write can commit;
 //! * [`membership`] — makes raft's voters follow the members table; [`voters`] — who has a vote by now;
 //! * [`follower_progress`] — how far other members' logs are; [`lag`] — the same as a time;
@@ -26,7 +25,6 @@
 //! * [`v2_ticks`] — advances the clock of the v2 keys;
 //! * [`log_purge`] — purges the log.
 
-mod abdication;
 mod append_entries;
 mod copied_files;
 mod election_timer;
@@ -34,9 +32,9 @@ pub(crate) mod feature_level;
 mod follower_progress;
 mod handover_delay;
 mod hash;
+mod health;
 pub mod inspect;
 mod lag;
-mod large_probe;
 mod leader_exit;
 mod leader_review;
 mod leader_tracking;
@@ -51,6 +49,7 @@ mod link_survey;
 mod log_purge;
 mod membership;
 mod new_history;
+mod outage;
 mod own_writes;
 pub mod peer_requests;
 mod quorum_warnings;
@@ -72,7 +71,6 @@ use crate::peer::clocks::Clocks;
 use crate::peer::exits::PeerExits;
 use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::purge_holds::PurgeHolds;
-use crate::peer::transfers::Transfers;
 use crate::priorities::Priorities;
 use crate::proposer::{ProposeError, Proposed, Proposer};
 use crate::read_index::Barrier;
@@ -100,6 +98,7 @@ use tokio::time::Instant;
 pub use leader_transfer::TransferError;
 pub use leases::{Authorized, LeaseError};
 pub use new_history::bump_command;
+pub use outage::Outage;
 pub use start::{APPLY_WINDOW, RaftRuntime, StartError};
 
 /// How this member identifies itself to its peers.
@@ -214,9 +213,6 @@ pub(crate) struct Shared {
     pub inspector: std::sync::OnceLock<inspect::Inspector>,
     /// The log entries that a purge must leave.
     pub holds: PurgeHolds,
-    pub transfers: Transfers,
-    /// See [`abdication`].
-    pub has_abdicated: watch::Sender<bool>,
     /// This member waits for a copy of the leader's data.
     pub resync_request: resync::ResyncRequest,
     /// The voters that have to stop.
@@ -225,6 +221,8 @@ pub(crate) struct Shared {
     pub quarantined: AtomicBool,
     /// The last message from a leader.
     pub last_contact: Mutex<Option<LastLeaderContact>>,
+    outage: tokio::sync::watch::Sender<Option<Outage>>,
+    peer_health: Arc<health::PeerHealth>,
     observations: Mutex<voter_probes::Observations>,
     survey: link_survey::LinkSurvey,
     /// Locked during an attempt to transfer leadership.
