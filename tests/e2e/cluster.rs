@@ -26,6 +26,7 @@ mod leader_exit;
 mod leaders;
 mod priorities;
 mod releases;
+mod repair;
 mod requests;
 mod slow;
 mod slow_minority;

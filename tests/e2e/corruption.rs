@@ -1,4 +1,4 @@
-//! Members whose data can't be read, with `--initial-cluster-state=auto`: they continue, keep their data, and come back
+//! Members whose log or identity can't be read, with `--initial-cluster-state=auto`: they continue, keep their data, and come back
 //! as new members once a quorum has removed them.
 
 use std::fs;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::auto::{Peers, WAIT_TIMEOUT, change, id_of, members, serve_together};
 use crate::member_status::wait_to_log;
-use crate::support::{TestDir, noise};
+use crate::support::TestDir;
 
 const KEYS: usize = 30;
 
@@ -21,7 +21,6 @@ const VALUE: &str = "the value that will be corrupted";
 #[derive(Clone, Copy, Debug)]
 enum Corruption {
     Log,
-    Store,
     Identity,
     /// The log is lost, and the rest is there.
     NoLog,
@@ -30,7 +29,7 @@ enum Corruption {
 }
 
 impl Corruption {
-    const ALL: [Self; 5] = [Self::Log, Self::Store, Self::Identity, Self::NoLog, Self::OtherStore];
+    const ALL: [Self; 4] = [Self::Log, Self::Identity, Self::NoLog, Self::OtherStore];
 
     /// Corrupts the data of a stopped member. Returns the corrupt file and the text that names it.
     fn cause(self, node: &Node, dir: &Path) -> (PathBuf, &'static str) {
@@ -41,10 +40,6 @@ impl Corruption {
             Self::Log => {
                 flip(&log, VALUE);
                 (log, "log segment 0000000000000001 is corrupt")
-            }
-            Self::Store => {
-                flip(&store, NAME);
-                (store, "backend is corrupt")
             }
             Self::Identity => {
                 let identity = member.join("identity.json");
@@ -162,34 +157,6 @@ fn a_corrupt_member_comes_back_with_all_data_once_it_is_replaced() {
         let file = kept.join(file.strip_prefix(nodes[2].config.data_dir().join("member")).unwrap());
         assert_eq!(file.exists(), corrupt.is_some(), "{corruption:?}");
     }
-}
-
-/// Opening the store reads no values. So this corruption shows only when a client asks for the value.
-#[test]
-fn a_member_that_reads_corruption_while_it_serves_continues_as_a_corrupt_one() {
-    requires!(Etcd34);
-    let dir = TestDir::new();
-    let mut nodes = members(&dir, 3, 3, Peers::Plain);
-    nodes.iter_mut().for_each(Node::relaunch);
-    serve_together(&mut nodes, "first");
-    // Among such values, the small one is on a page of its own.
-    let long = noise(100_000);
-    let write_long = |key: &str| assert!(nodes[2].etcdctl().call_with_input(&["put", key], &long).ok);
-    ["a", "b", "c"].into_iter().for_each(write_long);
-    write_keys(&nodes[2]);
-    ["d", "e", "f"].into_iter().for_each(write_long);
-    nodes[2].terminate();
-    flip(&nodes[2].config.data_dir().join("member/store.redb"), VALUE);
-    nodes[2].relaunch();
-    nodes[2].wait_healthy(WAIT_TIMEOUT);
-    let pid = nodes[2].pid();
-    nodes[2].etcdctl().fails(&["get", NAME, "--consistency=s"]);
-    wait_corrupt(&nodes[2], "backend is corrupt");
-    assert_eq!(nodes[2].pid(), pid);
-    // Not only the process remembers it.
-    nodes[2].kill();
-    nodes[2].relaunch();
-    wait_corrupt(&nodes[2], "backend is corrupt");
 }
 
 /// Nothing can replace the data of a sole member, so it keeps them until someone has repaired them.

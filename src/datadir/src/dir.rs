@@ -6,6 +6,7 @@
 //!   member/
 //!     boot               the number of starts
 //!     place              the files and the machine with which the member has last served
+//!     peers              a copy of the members table
 //!     promise.json       what a member without data has promised to other founders
 //!     identity.json      the member's ids; written before any data, and again when the log exists
 //!     wal/               the log (or --wal-dir)
@@ -59,9 +60,6 @@ const ROLLED_BACK: &str = "rolled-back";
 
 /// Exists since `--force-new-cluster` has taken effect, until a start without the flag.
 const FORCED: &str = "forced";
-
-/// Exists since a read of the store has found corruption, until a start has checked the whole file.
-pub(crate) const UNVERIFIED: &str = "unchecked";
 
 /// Exists while this member's data differ from the cluster's.
 pub(crate) const QUARANTINED: &str = "doubted";
@@ -347,21 +345,6 @@ impl DataDir {
         Paths::new(root, None).set_marker(QUARANTINED, false)
     }
 
-    /// Whether [`Self::mark_unverified`] was called for this directory, and not [`Self::mark_verified`] since.
-    pub fn is_unverified(root: &Path) -> bool {
-        Paths::new(root, None).has_marker(UNVERIFIED)
-    }
-
-    /// Records durably that a read of the store has found corruption. The next start checks the whole file, because it
-    /// would serve until the next such read otherwise.
-    pub fn mark_unverified(root: &Path) -> Result<(), Error> {
-        Paths::new(root, None).set_marker(UNVERIFIED, true)
-    }
-
-    pub fn mark_verified(root: &Path) -> Result<(), Error> {
-        Paths::new(root, None).set_marker(UNVERIFIED, false)
-    }
-
     /// The identity of a member whose other files may be corrupt. `None` if it can't be read.
     pub fn identity(root: &Path) -> Option<Record> {
         identity::read(&Paths::new(root, None).identity).ok().flatten()
@@ -377,9 +360,9 @@ impl DataDir {
         lock::take(&root.join("lock"), "data directory")
     }
 
-    /// Whether the file with the number of starts can be read. Reads only.
+    /// Whether the file with the number of starts is intact. Reads only.
     pub fn has_boot(root: &Path) -> bool {
-        boot_counter::is_readable(&Paths::new(root, None).boot)
+        boot_counter::is_intact(&Paths::new(root, None).boot)
     }
 
     /// Recreates the file with the number of starts.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::dir::{Paths, QUARANTINED, REMOVED, RESTORING, UNVERIFIED};
+use crate::dir::{Paths, QUARANTINED, REMOVED, RESTORING};
 use crate::{Error, Record};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -14,8 +14,6 @@ pub enum Contents {
     Removed(Record),
     /// The data differ from the cluster's. The member votes, but serves none of them.
     Quarantined(Record),
-    /// A read has found corruption, and the whole store has not been checked since.
-    Unverified(Record),
 }
 
 /// Refuses a directory of another owner or program, and one that has lost its identity or its log. Writes nothing.
@@ -31,7 +29,6 @@ pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, Error> {
         }
         None => Contents::Empty,
         Some(record) if paths.has_marker(QUARANTINED) => Contents::Quarantined(record),
-        Some(record) if paths.has_marker(UNVERIFIED) => Contents::Unverified(record),
         Some(record) if paths.has_marker(REMOVED) => Contents::Removed(record),
         Some(record) => Contents::Ready(record),
     })

@@ -7,7 +7,7 @@
 //! * [`offline`] — checks, repairs and defragments a stopped member;
 //! * [`restore`] — creates a directory from a snapshot or from a stopped member; [`export`] — writes a snapshot;
 //! * [`new_history`] — marks data that may lack writes which clients have seen;
-//! * [`token_signers`] — the public keys of simple tokens;
+//! * [`token_signers`] — the public keys of simple tokens; [`peers`] — a copy of the members table;
 //! * [`convert`] — replaces etcd's data with ours in the same directory, and ours with etcd's;
 //!   [`survey`] — what etcd's members compare before that;
 //! * [`owner`] — gives the files that root creates to the member's user;
@@ -26,6 +26,7 @@ pub mod offline;
 pub mod open;
 mod overlay;
 pub mod owner;
+pub mod peers;
 pub mod restore;
 mod scratch;
 pub mod survey;

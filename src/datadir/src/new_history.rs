@@ -7,7 +7,7 @@ use std::{fs, io};
 use anyhow::Context;
 use quorate_os::atomic_file;
 
-fn path(data_dir: &Path) -> PathBuf {
+pub(crate) fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("member/new-history")
 }
 

@@ -63,8 +63,10 @@ pub enum Fix {
     Boot,
     /// Write the identity of a sole member again.
     Identity(Box<Record>),
-    /// Remove the marker that a read has found corruption.
-    Unverified,
+    /// Put aside a small file that the member can do without.
+    SetAside(PathBuf),
+    /// Write `member/new-history` again, with this revision.
+    NewHistory(i64),
     /// Put the store aside, because the log has everything.
     StoreFromLog,
     /// Replace the log of a sole member. Loses the writes that only its unreadable part had.
@@ -110,9 +112,14 @@ pub(crate) fn refuse_running(data_dir: &Path) -> anyhow::Result<()> {
 fn own_files(paths: &Paths) -> anyhow::Result<Vec<PathBuf>> {
     let prefixes = [
         "boot",
+        "converted",
         "identity.json",
         "new-history",
+        "peers",
+        "place",
+        "promise.json",
         "store.redb",
+        "token-signers",
         BACKUP_PREFIX,
         REPAIRING,
     ];

@@ -1,6 +1,7 @@
 //! Opens the store and the log of a member, and checks that they belong to its identity and to each other.
 
 mod error;
+pub mod stand_in;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,9 +9,9 @@ use std::sync::Arc;
 use quorate_store::{Applier, EventSink, Store};
 use quorate_types::MemberId;
 use quorate_wal::{LogPos, RealDisk, Wal};
-use tracing::{info, warn};
+use tracing::warn;
 
-use crate::dir::{QUARANTINED, UNVERIFIED};
+use crate::dir::QUARANTINED;
 use crate::{DataDir, Record};
 
 pub use error::{Cause, Mismatch, OpenError};
@@ -20,8 +21,6 @@ pub struct Options {
     /// [`open`] sets its owner and its applied position.
     pub log: quorate_wal::Options,
     pub events: Box<dyn EventSink>,
-    /// Checks the whole store if an earlier read has found corruption.
-    pub verify: bool,
 }
 
 impl Options {
@@ -30,7 +29,6 @@ impl Options {
             store: quorate_store::Options::default(),
             log: quorate_wal::Options::new(dir.wal()),
             events: Box::new(()),
-            verify: false,
         }
     }
 }
@@ -44,33 +42,16 @@ pub struct Files {
 }
 
 /// Recovers both files from a crash, and creates those of a new member. Blocks.
-pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<Files, OpenError> {
+pub fn open(dir: &DataDir, record: &Record, options: Options) -> Result<Files, OpenError> {
     // Only a crash leaves this directory, and it takes nothing but space.
     let _ = std::fs::remove_dir_all(dir.root().join("member").join(crate::export::SCRATCH));
     let path = dir.store();
     check_store_exists(&path, record)?;
-    let verifies = options.verify && dir.paths().has_marker(UNVERIFIED);
-    if verifies {
-        info!("checking the whole store, because a read has found corruption in it");
-        options.store.backend.check_all = true;
-    }
     let (store, applier) =
         Store::open(&path, options.store, options.events).map_err(|error| OpenError::of_store(error, &path))?;
-    if verifies {
-        warn!("the check has found no corruption in the store, so the member goes on with it");
-        DataDir::mark_verified(dir.root())?;
-    }
     check_store(&store, &path, record)?;
 
-    options.log.owner = record.incarnation;
-    options.log.applied = required_entry(&store);
-    let (wal, recovered) =
-        Wal::open(options.log, Arc::new(RealDisk)).map_err(|error| OpenError::of_log(error, dir.wal(), dir.root()))?;
-    if let Some(torn) = recovered.torn {
-        let segment = torn.segment;
-        let offset = torn.offset;
-        warn!(%segment, offset, what = torn.what, "removed an incomplete write from the end of the log");
-    }
+    let wal = open_log(dir, record, options.log, required_entry(&store))?;
     check_gap(store.durable().last.index, &path, wal.state().0, dir.wal())?;
     dir.mark_log_created()?;
     Ok(Files {
@@ -79,6 +60,25 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
         wal,
         is_quarantined: dir.paths().has_marker(QUARANTINED),
     })
+}
+
+/// `applied`: the entry that the log must reach.
+fn open_log(
+    dir: &DataDir,
+    record: &Record,
+    mut options: quorate_wal::Options,
+    applied: Option<LogPos>,
+) -> Result<Wal, OpenError> {
+    options.owner = record.incarnation;
+    options.applied = applied;
+    let (wal, recovered) =
+        Wal::open(options, Arc::new(RealDisk)).map_err(|error| OpenError::of_log(error, dir.wal(), dir.root()))?;
+    if let Some(torn) = recovered.torn {
+        let segment = torn.segment;
+        let offset = torn.offset;
+        warn!(%segment, offset, what = torn.what, "removed an incomplete write from the end of the log");
+    }
+    Ok(wal)
 }
 
 /// Refuses to create a store for a restored member, because its first data are in no log.

@@ -19,7 +19,7 @@ pub struct Overlay(Arc<Pages>);
 
 #[derive(Debug)]
 struct Pages {
-    file: File,
+    file: Option<File>,
     changes: Mutex<Changes>,
 }
 
@@ -35,15 +35,23 @@ impl Overlay {
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
         let len = file.metadata()?.len();
+        Ok(Self::of(Some(file), len))
+    }
+
+    pub fn empty() -> Self {
+        Self::of(None, 0)
+    }
+
+    fn of(file: Option<File>, len: u64) -> Self {
         let changes = Changes {
             len,
             file_len: len,
             pages: HashMap::new(),
         };
-        Ok(Self(Arc::new(Pages {
+        Self(Arc::new(Pages {
             file,
             changes: Mutex::new(changes),
-        })))
+        }))
     }
 }
 
@@ -69,8 +77,15 @@ impl Pages {
         let mut bytes = vec![0; PAGE as usize];
         let begin = page * PAGE;
         let len = file_len.saturating_sub(begin).min(PAGE) as usize;
-        self.file.read_exact_at(&mut bytes[..len], begin)?;
+        self.read_file(&mut bytes[..len], begin)?;
         Ok(bytes)
+    }
+
+    /// Without a file, `out` is always empty.
+    fn read_file(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file
+            .as_ref()
+            .map_or(Ok(()), |file| file.read_exact_at(out, offset))
     }
 }
 
@@ -98,7 +113,7 @@ impl Disk for Pages {
         }
         let changed = |(page, ..): (u64, usize, usize)| changes.pages.contains_key(&page);
         if end <= changes.file_len && !pages(offset, out.len()).any(changed) {
-            return self.file.read_exact_at(out, offset);
+            return self.read_file(out, offset);
         }
         let mut rest = out;
         for (page, begin, len) in pages(offset, rest.len()) {

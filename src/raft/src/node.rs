@@ -18,17 +18,18 @@
 //! * [`follower_progress`] — how far other members' logs are; [`lag`] — the same as a time;
 //! * [`feature_level`] — refuses peers that are too old, and raises the cluster's feature level;
 //! * [`new_history`] — raises the term and the revision after a restore, a forced start or a promotion;
-//! * [`hash`] — hashes of members' data; [`resync`] — a copy of the leader's data for a quarantined member;
+//! * [`hash`] — hashes of members' data; [`resync`] — a peer's copy for a member whose data differ or are corrupt;
 //! * [`inspect`] — asks other members for their status and activity;
 //! * [`leases`] — renewal and remaining time of leases; [`leadership_check`] — confirms that this member still leads;
 //! * [`lease_reports`] — the leader's side of that; [`lease_backlog`] — the unapplied entries that concern leases;
 //! * [`lease_expiry`] — revokes expired leases; [`lease_checkpoints`] — saves the remaining time of long ones;
 //! * [`v2_ticks`] — advances the clock of the v2 keys;
-//! * [`log_purge`] — purges the log.
+//! * [`log_purge`] — purges the log; [`corrupt_segment`] — purges it past corruption.
 
 mod abdication;
 mod append_entries;
 mod copied_files;
+mod corrupt_segment;
 mod election_timer;
 pub(crate) mod feature_level;
 mod follower_progress;

@@ -1,18 +1,19 @@
-//! Finds members whose data differ from the others', and keeps them from serving.
+//! Finds data that are corrupt or differ from the other members', and replaces them.
 //!
 //! ```text
 //!   leader:       periodic_check ── hashes of all members ── majority ──► CORRUPT alarm with the member's id
 //!   that member:  quarantine ── differs from the majority ──► serves no data, even after a restart
 //!                           └── the operator disarms the alarm ──► copy of the leader's data ──► serves again
 //!   any member:   initial_check ── compares itself before it serves, if the operator wants that
+//!   each member:  scrub ── a checksum does not match ──► repair ──► copy of a peer's data
 //! ```
-//!
-//! Checksums of files are the store's job. This module finds data that are valid and wrong.
 
 pub mod initial_check;
 mod majority;
 pub mod periodic_check;
 pub mod quarantine;
+pub mod repair;
+pub mod scrub;
 
 use self::majority::{Verdict, compare_hashes};
 use crate::member::Member;

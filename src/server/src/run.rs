@@ -21,8 +21,8 @@
 //! * [`ports`] — binds and serves the ports; [`connection_limits`], [`descriptors`] — how many connections fit;
 //! * [`stop_wait`] — waits until the others can do without this member;
 //! * [`systemd`] — tells systemd that the member serves;
-//! * [`reexec`] — lets the process restart: a removed member without its data, another one with a copy of the leader's,
-//!   and one with corrupt data without opening them;
+//! * [`reexec`] — lets the process restart: a removed member without its data, another one with a peer's copy, and
+//!   one with corrupt data without opening them;
 //! * [`force_new_cluster`] — lets one surviving member continue alone.
 
 mod bootstrap_client;
@@ -54,6 +54,7 @@ use anyhow::Context;
 use failure::Failure;
 use pending_open::Opening;
 use quorate_config::{self as config, ClusterState, Config, Exit, Loaded};
+use quorate_datadir::open::stand_in;
 use quorate_datadir::{DataDir, OpenError};
 use quorate_runtime::error_chain::with_causes;
 use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Level, Record, Telemetry};
@@ -65,7 +66,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stop_signals::{Events, StopReason};
 use tokio::runtime::Runtime;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 /// Runs the process. A failure before the node serves is reported with etcd's texts and exit codes.
 pub fn main() -> ExitCode {
@@ -87,14 +88,17 @@ pub fn main() -> ExitCode {
     let stop_signal = StopSignal::default();
     let ended = run(&config, &telemetry, &opening, &stop_signal);
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
+    let can_copy = || reexec::lost_store().is_none() && stand_in::is_possible(&config.data_dir);
     match &ended {
         Ok(StopReason::Signal(signal)) => info!(signal, "stopped"),
-        Ok(StopReason::Fatal(reason)) if is_auto && DataDir::is_unverified(&config.data_dir) => {
-            error!(
-                error = reason,
-                "a read has found corruption; starting again to check all data"
-            );
-            return reexec::as_before(&telemetry, &stop_signal);
+        Ok(StopReason::StoreLost(cause)) if can_copy() => {
+            return reexec::without_store(&telemetry, &stop_signal, cause);
+        }
+        Ok(StopReason::StoreLost(cause)) if is_auto => {
+            return reexec::with_corrupt_data(&telemetry, &stop_signal, cause);
+        }
+        Ok(StopReason::StoreLost(cause)) => {
+            fatal(&telemetry, "stopping after a fatal error", &with_check_advice(cause))
         }
         Ok(StopReason::Fatal(reason)) => fatal(&telemetry, "stopping after a fatal error", reason),
         Ok(StopReason::Removed) => match config.initial_cluster_state {
@@ -114,8 +118,18 @@ pub fn main() -> ExitCode {
             fatal(&telemetry, "stopping after a fatal error", &cause);
         }
         Ok(StopReason::Restart) => return reexec::as_before(&telemetry, &stop_signal),
+        Err(Failure::DataDir(error)) if error.is_store_lost() && can_copy() => {
+            return reexec::without_store(&telemetry, &stop_signal, &with_causes(error));
+        }
         Err(Failure::DataDir(OpenError::Corrupt(cause))) if is_auto => {
             return reexec::with_corrupt_data(&telemetry, &stop_signal, &with_causes(cause));
+        }
+        Err(Failure::DataDir(error)) if error.is_store_lost() => {
+            fatal(
+                &telemetry,
+                "failed to open the data directory",
+                &with_check_advice(&with_causes(error)),
+            );
         }
         Err(Failure::DataDir(error)) => fatal(&telemetry, "failed to open the data directory", &with_causes(error)),
         Err(Failure::Conversion(error)) => fatal(&telemetry, "failed to take over from etcd", &format!("{error:#}")),
@@ -129,6 +143,10 @@ pub fn main() -> ExitCode {
         Ok(StopReason::Removed) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
+}
+
+fn with_check_advice(cause: &str) -> String {
+    format!("{cause}; no peer can send a copy: `quoratectl check` says what is lost, and what can be done")
 }
 
 fn fatal(telemetry: &Telemetry, msg: &'static str, error: &str) {
@@ -177,14 +195,14 @@ fn start(
     let mut events = Events::new()?;
     stop_signal.watch(&Events::SIGNALS).context("catch signals")?;
     let (frontend, starting) = start_frontend::bind(config, telemetry, events.reporter.clone())?;
+    let copy = quarantine::PendingCopy::default();
     let opened = runtime.block_on(async {
         tokio::select! {
-            opened = start_member::open(config, &frontend, starting, opening.clone()) => opened,
+            opened = start_member::open(config, &frontend, starting, opening.clone(), &copy) => opened,
             ended = events.next() => Ok(ControlFlow::Break(ended)),
         }
     });
     let member = opening.end();
-    let copy = quarantine::PendingCopy::default();
     let ended = match opened {
         Ok(ControlFlow::Continue(member)) => {
             runtime.block_on(serve::serve(&member, config, &frontend, &mut events, copy.clone()))
@@ -194,7 +212,7 @@ fn start(
             if let Some(member) = member {
                 member.node.stop(CLOSE_TIMEOUT);
             }
-            return with_cause(failure, events.reported(), config);
+            return with_cause(failure, events.reported());
         }
     };
     // Without a member there is no leadership to transfer and no pending request. The next start recovers from the log.
@@ -204,7 +222,7 @@ fn start(
         if let Err(error) = copy.finish(&config.data_dir, member.node.log_first()) {
             warn!(
                 error = format!("{error:#}"),
-                "the copy of the leader's data can't be used; taking another one"
+                "the copy of a peer's data can't be used; taking another one"
             );
         }
     }
@@ -212,11 +230,8 @@ fn start(
 }
 
 /// An event that was reported before the start failed is the cause of that failure.
-fn with_cause(failure: Failure, reported: Option<StopReason>, config: &Config) -> Result<StopReason, Failure> {
+fn with_cause(failure: Failure, reported: Option<StopReason>) -> Result<StopReason, Failure> {
     match (failure, reported) {
-        (failure, Some(StopReason::Fatal(why))) if DataDir::is_unverified(&config.data_dir) => {
-            Ok(StopReason::Fatal(format!("{}: {why}", with_causes(&failure))))
-        }
         (Failure::Other(error), Some(StopReason::Fatal(why))) => Err(error.context(why).into()),
         (failure, Some(StopReason::Fatal(_)) | None) => Err(failure),
         (_, Some(ended)) => Ok(ended),

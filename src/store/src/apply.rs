@@ -262,6 +262,9 @@ impl Writer {
         }
         let result = what(self);
         self.failed = result.is_err();
+        if let Err(Error::Backend(error)) = &result {
+            self.shared.backend.apply_failed(error);
+        }
         result
     }
 

@@ -20,6 +20,7 @@ pub mod change;
 mod committer;
 #[cfg(any(test, feature = "testing"))]
 mod corrupt_value;
+mod damage;
 mod database;
 mod defragment;
 pub mod disk;
@@ -32,6 +33,7 @@ mod observer;
 mod options;
 mod pending;
 mod queue;
+mod scrub;
 mod shared;
 mod size;
 mod snapshot_builder;
@@ -59,6 +61,7 @@ pub use self::change::{Applied, Change, Encode, Record, Row, RowId, SystemTable,
 use self::committer::Committer;
 #[cfg(any(test, feature = "testing"))]
 pub use self::corrupt_value::corrupt_value;
+pub use self::damage::Damage;
 use self::database::{CommitMetadata, Opened};
 pub(crate) use self::defragment::Adopt;
 use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};
@@ -72,6 +75,7 @@ pub use self::format_1::rewrite_in_format_1;
 pub use self::observer::{CommitStats, CompactionSlice, Observer};
 pub use self::options::Options;
 use self::pending::Pending;
+pub use self::scrub::{LostValue, PageScrub, ValueScrub};
 use self::shared::{Control, Role, Shared, Stop};
 pub(crate) use self::size::tombstones_cost;
 pub(crate) use self::snapshot_builder::SnapshotBuilder;
@@ -203,6 +207,7 @@ impl Backend {
             installed,
         } = metadata;
         let shared = Arc::new(Shared {
+            observer: options.observer.clone(),
             pending: Pending::default(),
             disk: ArcSwap::from_pointee(disk),
             control: Mutex::new(Control {
@@ -484,6 +489,20 @@ impl Backend {
     /// Whether the disk had less free space than that after the last commit.
     pub(crate) fn lacks_room(&self) -> bool {
         self.shared.lacks_room.load(Ordering::Relaxed)
+    }
+
+    /// The corruption that a read or a scrub has found in the file.
+    pub fn damage(&self) -> Option<Damage> {
+        self.shared.disk.load().damage.get()
+    }
+
+    pub(crate) fn forget_damage(&self) {
+        self.shared.disk.load().damage.forget();
+    }
+
+    /// Reports an error that has ended the apply of entries, if it is corruption.
+    pub(crate) fn apply_failed(&self, error: &Error) {
+        self.shared.report_corruption(error);
     }
 
     /// The error after which nothing more is made durable, if there was one.

@@ -74,6 +74,8 @@ pub struct Options {
     /// Whether the store has a thread that removes compacted rows. If false, the owner calls
     /// [`crate::Applier::compact_step`].
     pub background_compaction: bool,
+    /// The store only holds the place of a corrupt one. See [`crate::Store::is_stand_in`].
+    pub is_stand_in: bool,
 }
 
 impl Options {
@@ -93,6 +95,7 @@ impl Default for Options {
             v2_history_bytes: usize::MAX,
             state_bytes: usize::MAX,
             background_compaction: true,
+            is_stand_in: false,
         }
     }
 }

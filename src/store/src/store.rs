@@ -15,6 +15,7 @@ mod range_piece;
 mod range_result;
 mod read;
 mod restore;
+mod scrub;
 mod snapshot;
 mod usage;
 

@@ -39,6 +39,7 @@ mod queue;
 mod read;
 mod recover;
 mod scan;
+mod scrub;
 mod segment;
 #[cfg(any(test, feature = "testing"))]
 mod stepper;
@@ -49,6 +50,7 @@ pub use disk::{Disk, File, RealDisk};
 pub use entry::{Done, Entry, LogPos};
 pub use error::Error;
 pub use options::{Observer, Options, Recovered, SLOW_SYNC, Torn};
+pub use scrub::Scrub;
 pub use segment::SegmentId;
 #[cfg(any(test, feature = "testing"))]
 pub use stepper::Stepper;

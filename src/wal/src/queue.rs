@@ -33,6 +33,8 @@ pub(crate) enum Operation {
     },
     Purge(LogPos),
     Reset(LogPos),
+    /// Continues in the next segment, if this is the current one.
+    Leave(SegmentId),
     /// Writes nothing. Queued so that results keep the order of the calls.
     Reply(Result<(), Error>),
 }
@@ -108,6 +110,8 @@ pub(crate) struct Core {
     /// Bytes left for entries in the current segment; `writing_bytes` are not deducted yet.
     pub writable_bytes: u64,
     pub files: BTreeMap<SegmentId, Arc<dyn File>>,
+    /// Everything before this is durable. `None` until the first batch of this process.
+    pub synced: Option<Location>,
     /// A truncation or reset that is still queued has removed the entries from this index on. The batch that is being
     /// written may contain older entries with these indexes; readers must not be sent to them.
     pub publish_below: u64,
@@ -214,8 +218,15 @@ impl Shared {
     }
 
     /// Records where the entries of a durable batch lie, so that they can be read from disk and evicted from the cache.
-    pub(crate) fn publish(&self, staged: &mut Vec<(u64, Location)>, unsaved: Option<LogPos>, retired: &[Spare]) {
+    pub(crate) fn publish(
+        &self,
+        staged: &mut Vec<(u64, Location)>,
+        unsaved: Option<LogPos>,
+        retired: &[Spare],
+        synced: Location,
+    ) {
         let mut core = self.core.lock();
+        core.synced = Some(synced);
         for (index, location) in staged.drain(..) {
             if index < core.publish_below {
                 core.log.locate(index, location);

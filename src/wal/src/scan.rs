@@ -18,7 +18,7 @@ use crate::{Error, Torn};
 
 mod replay;
 pub(crate) mod salvage;
-mod window;
+pub(crate) mod window;
 
 use replay::Replay;
 use window::Window;

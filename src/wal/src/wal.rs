@@ -84,6 +84,7 @@ fn prepare(
             writing_bytes: 0,
             writable_bytes: 0,
             files,
+            synced: None,
             publish_below: u64::MAX,
             poisoned: false,
             stop: None,
@@ -254,6 +255,16 @@ impl Wal {
             core.log.reset(purged);
             Ok(Operation::Reset(purged))
         });
+    }
+
+    /// Writes no more to this segment, so that a purge can remove it. Has no effect if the disk has no space for another.
+    pub fn leave(&self, segment: crate::SegmentId, done: Done) {
+        self.submit(done, |_| Ok(Operation::Leave(segment)));
+    }
+
+    /// Checks about a MiB of the durable records as the disk has them, and breaks after the last one. Blocks.
+    pub fn scrub(&self, scrub: &mut crate::Scrub) -> Result<std::ops::ControlFlow<()>, Error> {
+        scrub.step(&self.0.shared)
     }
 
     /// Applies an operation in memory and queues it for the writer. A refused operation is queued as well, with its

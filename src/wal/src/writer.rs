@@ -261,7 +261,8 @@ impl Writer {
         if let Some(error) = fatal {
             self.poison(&error, &mut results);
         } else {
-            self.shared.publish(&mut self.staged, unsaved, &self.retiring);
+            self.shared
+                .publish(&mut self.staged, unsaved, &self.retiring, self.synced);
             if !self.retiring.is_empty() {
                 self.shared.preparer.free(std::mem::take(&mut self.retiring));
             }
@@ -312,6 +313,11 @@ impl Writer {
     fn encode(&mut self, operation: &Operation) -> Result<(), Halt> {
         match operation {
             Operation::Reply(_) => {}
+            Operation::Leave(segment) if *segment == self.current().id => match self.roll(0, true) {
+                Err(Halt::NoSpace) => {}
+                rolled => rolled?,
+            },
+            Operation::Leave(_) => {}
             Operation::Append(entries, room) => self.append(entries, *room)?,
             Operation::Vote(vote) => {
                 self.put(&Record::Vote(vote), Room::Reserve)?;

@@ -842,3 +842,42 @@ proptest! {
         }
     }
 }
+
+fn scrub(wal: &Wal) -> Result<(), Error> {
+    let mut scrub = quorate_wal::Scrub::default();
+    while wal.scrub(&mut scrub)?.is_continue() {}
+    Ok(())
+}
+
+#[test]
+fn a_scrub_finds_a_flipped_bit_in_any_record_and_a_purge_removes_it() {
+    let (disk, entries) = sample(true);
+    let (wal, _) = open(&disk).unwrap();
+    wait(|done| wal.save_vote(Bytes::from_static(b"the last vote"), done)).unwrap();
+    scrub(&wal).unwrap();
+    let in_use = |number: &u64| disk.contents(&segment(*number)).is_some() && !records(&disk, *number).is_empty();
+    let current = (1..).take_while(in_use).last().unwrap();
+    for number in 1..=current {
+        for at in records(&disk, number).iter().map(|record| record.end - 1).chain([20]) {
+            disk.flip(&segment(number), at as u64 * 8);
+            let found = scrub(&wal);
+            assert!(
+                matches!(found, Err(Error::Corrupt { segment, .. }) if segment.0 == number),
+                "{found:?} for byte {at} of segment {number}"
+            );
+            disk.flip(&segment(number), at as u64 * 8);
+        }
+    }
+
+    disk.flip(&segment(current), HEADER as u64 * 8);
+    let last = entries.last().unwrap().pos;
+    wait(|done| wal.leave(quorate_wal::SegmentId(current), done)).unwrap();
+    wait(|done| wal.purge(last, done)).unwrap();
+    scrub(&wal).unwrap();
+    wal.close().unwrap();
+    let (wal, _) = open(&disk).unwrap();
+    assert_eq!(
+        (wal.vote().unwrap(), wal.state().1),
+        ("the last vote".into(), Some(last))
+    );
+}

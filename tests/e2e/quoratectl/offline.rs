@@ -104,6 +104,49 @@ fn a_member_starts_again_after_a_repair() {
     }
 }
 
+#[test]
+fn check_and_repair_know_the_small_files() {
+    requires!(Etcd34);
+    let dir = TestDir::new();
+    let mut node = filled(dir.path());
+    let before = keys(&node);
+    let member = node.config.data_dir().join("member");
+    let flag = format!("--data-dir={}", node.config.data_dir().display());
+    node.terminate();
+    let mut boot = fs::read(member.join("boot")).unwrap();
+    boot[512 + 20] ^= 1;
+    fs::write(member.join("boot"), boot).unwrap();
+    let others = ["peers", "token-signers", "converted.json", "new-history", "place"];
+    for name in others {
+        fs::write(member.join(name), "corrupt").unwrap();
+    }
+    let printed = fails(&["check", &flag]);
+    for name in others.into_iter().chain(["boot"]) {
+        assert!(
+            printed.contains(&format!("member/{name}")),
+            "{name} is not in {printed}"
+        );
+    }
+    assert!(ok(&["repair", &flag]).ends_with("fit together\n"));
+    node.restart();
+    assert_eq!(keys(&node), before);
+}
+
+/// The log of a restored member can't rebuild its store.
+#[test]
+fn check_names_the_values_that_a_sole_member_has_lost() {
+    requires!(Etcd34);
+    let dir = TestDir::new();
+    let mut node = filled(dir.path());
+    node.terminate();
+    let data_dir = dir.path().join("imported");
+    let (from, to) = (node.config.data_dir(), data_dir.to_str().unwrap());
+    ok(&["import", "--data-dir", from.to_str().unwrap(), "--to", to]);
+    corrupt(&data_dir.join("member/store.redb"), &format!("{VALUE} 39"));
+    let printed = fails(&["check", "--data-dir", to]);
+    assert!(printed.contains("It has lost the current value of \"key/"), "{printed}");
+}
+
 /// The user must accept the loss of writes. The store has all but the last ones.
 #[test]
 fn a_corrupt_log_is_replaced_only_with_accept_loss() {

@@ -27,18 +27,18 @@ pub struct Plan {
 impl Plan {
     /// `None` if the member in this data directory was not converted.
     pub fn read(root: &Path) -> Result<Option<Self>> {
-        let path = path(root);
+        let path = Self::path(root);
         let plan = small_file::read(&path)?.map(|json| serde_json::from_slice(&json));
         plan.transpose().with_context(|| format!("read {}", path.display()))
     }
 
     pub(super) fn write(&self, root: &Path) -> Result<()> {
-        let path = path(root);
+        let path = Self::path(root);
         atomic_file::replace(&path, &serde_json::to_vec_pretty(self)?)
             .with_context(|| format!("write {}", path.display()))
     }
-}
 
-fn path(root: &Path) -> PathBuf {
-    root.join("member/converted.json")
+    pub(crate) fn path(root: &Path) -> PathBuf {
+        root.join("member/converted.json")
+    }
 }

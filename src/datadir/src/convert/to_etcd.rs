@@ -84,7 +84,7 @@ pub fn to_etcd(location: &Location, alone: bool) -> Result<Option<Reverted>> {
     // Held until the end, because a supervisor may start the member at any moment.
     let _locked = keeping_owner(&paths, || Ok(DataDir::open(root, wal_dir)?))?;
     let record = match inspect(root, wal_dir)? {
-        Contents::Ready(record) | Contents::Unverified(record) if !DataDir::is_rolled_back(root) => record,
+        Contents::Ready(record) if !DataDir::is_rolled_back(root) => record,
         _ => bail!("the cluster has removed this member, or rejects its data. {ADD_AGAIN}"),
     };
     swap.discard_staged()?;

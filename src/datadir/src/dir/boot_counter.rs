@@ -14,7 +14,8 @@
 //! used since the copy, and its peers can tell.
 //!
 //! A start overwrites the older record. If that write is torn, the two halves of the record differ, and the previous
-//! record is intact, because it is in another sector.
+//! record is intact, because it is in another sector. But a bad record may also be that of a start that has served. So
+//! the next start takes the highest number that it can have had for the previous one, and writes both records.
 
 use super::Error;
 use quorate_os::atomic_file;
@@ -33,7 +34,7 @@ const STEP_MAX: u64 = 1 << 14;
 pub struct Boot {
     /// From 1.
     pub number: u64,
-    /// 0 at the first start.
+    /// 0 at the first start. After a bad record, the highest number that it can have had.
     pub previous: u64,
 }
 
@@ -50,14 +51,20 @@ pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(corrupt("it is missing")),
         Err(error) => return Err(Error::io("read", path)(error)),
     };
-    let last = newest(&content).ok_or_else(|| corrupt("neither of its two records is valid"))?;
+    let valid = newest(&content).ok_or_else(|| corrupt("neither of its two records is valid"))?;
+    let has_bad_record = has_bad_record(&content);
+    let last = valid.saturating_add(if has_bad_record { STEP_MAX } else { 0 });
     // Odd, so that the two records alternate.
     let step = rand::random_range(0..STEP_MAX) | 1;
     let boot = last.checked_add(step).ok_or_else(|| corrupt("its number overflows"))?;
     let write = || -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
-        file.write_all_at(record(boot).as_bytes(), at(boot) as u64)?;
-        file.sync_data()
+        // Afterwards the two records are again at most one step apart.
+        for number in [boot].into_iter().chain(has_bad_record.then_some(last)) {
+            file.write_all_at(record(number).as_bytes(), at(number) as u64)?;
+            file.sync_data()?;
+        }
+        Ok(())
     };
     write().map_err(Error::io("write", path))?;
     Ok(Boot {
@@ -66,9 +73,8 @@ pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
     })
 }
 
-/// Whether the file has a valid number.
-pub(super) fn is_readable(path: &Path) -> bool {
-    fs::read(path).is_ok_and(|content| newest(&content).is_some())
+pub(super) fn is_intact(path: &Path) -> bool {
+    fs::read(path).is_ok_and(|content| newest(&content).is_some() && !has_bad_record(&content))
 }
 
 /// Replaces a lost or corrupt file. The microseconds since 1970 exceed every number that the member has used, because
@@ -80,14 +86,25 @@ pub(super) fn recreate(path: &Path) -> Result<(), Error> {
 
 fn create(path: &Path, boot: u64) -> Result<(), Error> {
     let mut content = vec![0; FILE];
-    let record = record(boot);
-    content[at(boot)..][..record.len()].copy_from_slice(record.as_bytes());
+    for number in [boot.saturating_sub(1), boot] {
+        let record = record(number);
+        content[at(number)..][..record.len()].copy_from_slice(record.as_bytes());
+    }
     atomic_file::replace(path, &content).map_err(Error::io("write", path))
 }
 
 fn newest(content: &[u8]) -> Option<u64> {
-    let slots = [0, SLOT].into_iter();
-    slots.filter_map(|at| parse(content.get(at..at + SLOT)?)).max()
+    numbers(content).into_iter().flatten().max()
+}
+
+fn has_bad_record(content: &[u8]) -> bool {
+    // Release 0.5.0 writes only one record at the first start.
+    let is_first = newest(content) == Some(1) && content.iter().take(SLOT).all(|byte| *byte == 0);
+    numbers(content).contains(&None) && !is_first
+}
+
+fn numbers(content: &[u8]) -> [Option<u64>; 2] {
+    [0, SLOT].map(|at| parse(content.get(at..at + SLOT)?))
 }
 
 fn record(boot: u64) -> String {
@@ -144,6 +161,29 @@ mod tests {
                 file.write_all_at(&next.as_bytes()[..cut], at(used + 1) as u64).unwrap();
                 let boot = count(&path, true).unwrap().number;
                 assert!(boot > used, "{boot} after {used}, torn at {cut}");
+            }
+        }
+    }
+
+    /// Peers take a member for rolled back if they have seen a later start than the one before this.
+    #[test]
+    fn a_flipped_bit_hides_no_start() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("boot");
+        let mut used = count(&path, false).unwrap().number;
+        for byte in 0..record(0).len() {
+            for slot in [used, used + 1].map(at) {
+                let mut content = fs::read(&path).unwrap();
+                content[slot + byte] ^= 1 << (byte % 8);
+                fs::write(&path, content).unwrap();
+                assert!(!is_intact(&path));
+                let boot = count(&path, true).unwrap();
+                assert!(
+                    boot.previous >= used && boot.number > boot.previous,
+                    "{boot:?} after {used}"
+                );
+                assert!(is_intact(&path));
+                used = boot.number;
             }
         }
     }

@@ -88,6 +88,12 @@ impl PlaceFile {
         })
     }
 
+    /// Whether the record exists, and can't be read.
+    pub(crate) fn is_corrupt(root: &Path) -> Result<bool, Error> {
+        let raw = small_file::read(&Self::new(root, String::new()).path)?;
+        Ok(raw.is_some_and(|raw| serde_json::from_slice::<Content>(&raw).is_err()))
+    }
+
     /// Records durably that these files serve on this machine. Does nothing if the record that this process has written
     /// was replaced, because the other files are then a copy too.
     pub fn write(&mut self, is_reachable: bool) -> Result<(), Error> {

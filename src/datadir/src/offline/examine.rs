@@ -2,20 +2,28 @@
 
 use std::collections::BTreeSet;
 
+use quorate_store::backend::ValueScrub;
 use quorate_store::{Applier, Store};
+use quorate_types::proto::quorate::peer::TokenSigners;
 use quorate_wal::RealDisk;
 use quorate_wal::check::{self, Report};
 
 use super::sole_member::{self, SoleMember, Unproven};
 use super::{Fault, Findings, Fix, Location, open_on_overlay, own_files};
-use crate::dir::{Paths, QUARANTINED, REMOVED, UNVERIFIED};
-use crate::open::{check_gap, check_store, check_store_exists, required_entry};
+use crate::dir::{Paths, QUARANTINED, REMOVED, small_file};
+use crate::open::{check_gap, check_store, check_store_exists, required_entry, stand_in};
 use crate::overlay::Overlay;
 use crate::owner::{Owner, files_of_root};
-use crate::{DataDir, Error, OpenError, Record};
+use crate::{DataDir, Error, OpenError, PlaceFile, Record, convert, new_history, peers, token_signers};
 
 const RESTORE_ADVICE: &str = "if other members have the data, remove this member, empty its data directory, and add it \
                               again. Otherwise restore a snapshot: `quoratectl snapshot restore`";
+
+const COPY_ADVICE: &str = "start the member. It keeps its log and its vote, and takes a copy from a peer";
+
+const LOST_VALUES_ADVICE: &str = "the member starts, and serves all other values. Put or delete the keys whose current \
+                                  value is lost, and compact the history. Or restore a snapshot: `quoratectl snapshot \
+                                  restore`";
 
 /// A part of the directory, or a description of its corruption.
 type Checked<T> = Result<T, String>;
@@ -36,6 +44,7 @@ pub(super) fn examine_paths(paths: &Paths) -> anyhow::Result<Findings> {
     let identity = read_identity(paths)?;
     if let Ok(record) = &identity {
         found.check_small_files(paths, record);
+        found.check_optional_files(paths)?;
     }
     let opened = read_store(paths)?;
     let store = opened.as_ref().ok().and_then(Option::as_ref).map(|(store, _)| store);
@@ -51,10 +60,6 @@ pub(super) fn examine_paths(paths: &Paths) -> anyhow::Result<Findings> {
                 found.fault(what, RESTORE_ADVICE, None);
             }
         }
-    }
-    if found.faults.is_empty() && paths.has_marker(UNVERIFIED) {
-        let what = "an earlier read has found corruption, and this check finds none";
-        found.fault(what, "forget it", Some(Fix::Unverified));
     }
     Ok(found)
 }
@@ -73,8 +78,15 @@ fn read_store(paths: &Paths) -> anyhow::Result<Checked<Option<(Store, Applier)>>
     if !path.try_exists()? {
         return Ok(Ok(None));
     }
-    let error = match open_on_overlay(Overlay::open(path)?, true) {
-        Ok(opened) => return Ok(Ok(Some(opened))),
+    let opened = open_on_overlay(Overlay::open(path)?, true);
+    let error = match opened.and_then(|opened| Ok((scrub_values(&opened.0)?.lost_count, opened))) {
+        Ok((0, opened)) => return Ok(Ok(Some(opened))),
+        Ok(_) => {
+            return Ok(Err(format!(
+                "{}: backend is corrupt: the checksum of a value does not match",
+                path.display()
+            )));
+        }
         Err(error) => error,
     };
     let what = format!("{}: {error}", path.display());
@@ -83,6 +95,22 @@ fn read_store(paths: &Paths) -> anyhow::Result<Checked<Option<(Store, Applier)>>
         error if error.is_corrupt() || has_bad_row => Ok(Err(what)),
         error => Err(error.into()),
     }
+}
+
+/// Names the values that a corrupt store has lost. `None` if it has lost more than values.
+fn lost_values(paths: &Paths) -> Option<String> {
+    let (store, _applier) = open_on_overlay(Overlay::open(&paths.store).ok()?, false).ok()?;
+    let mut pages = Default::default();
+    while store.scrub_pages(&mut pages).ok()?.is_continue() {}
+    let scrub = scrub_values(&store).ok()?;
+    store.damage().filter(|damage| damage.is_confined)?;
+    Some(store.describe_loss(&scrub).unwrap_or_else(|| "no value".to_owned()))
+}
+
+fn scrub_values(store: &Store) -> Result<ValueScrub, quorate_store::Error> {
+    let mut scrub = ValueScrub::default();
+    while store.scrub_values(&mut scrub)?.is_continue() {}
+    Ok(scrub)
 }
 
 /// Reads the whole log, which must reach the last entry of `store`. `None` if the member has not created it yet.
@@ -167,6 +195,52 @@ impl Findings {
         }
     }
 
+    /// The files without which a member starts.
+    fn check_optional_files(&mut self, paths: &Paths) -> anyhow::Result<()> {
+        let root = &paths.root;
+        let signers = token_signers::path(root);
+        let files = [
+            (
+                peers::path(root),
+                peers::read(root).is_some(),
+                "the next start writes it again",
+            ),
+            (
+                signers.clone(),
+                small_file::read_sealed::<TokenSigners>(&signers).is_some(),
+                "clients may have to log in again",
+            ),
+            (
+                convert::Plan::path(root),
+                convert::Plan::read(root).is_ok(),
+                "members with etcd's files can't join through this one",
+            ),
+        ];
+        for (file, is_intact, effect) in files {
+            // The read tells corruption from a missing file, and from one that this user may not read.
+            if !is_intact && small_file::read(&file)?.is_some() {
+                let what = format!("{} is corrupt", file.display());
+                self.fault(what, format!("put it aside; {effect}"), Some(Fix::SetAside(file)));
+            }
+        }
+        if PlaceFile::is_corrupt(root)? {
+            self.fact(
+                "member/place",
+                "corrupt; the next start has the peers confirm the member, and writes it again",
+            );
+        }
+        Ok(())
+    }
+
+    /// `revision` is that of the data, if the store has all of them.
+    fn check_new_history(&mut self, paths: &Paths, revision: Option<i64>) -> anyhow::Result<()> {
+        if small_file::read(&new_history::path(&paths.root))?.is_some() && new_history::marked(&paths.root).is_err() {
+            let remedy = revision.map_or(RESTORE_ADVICE, |_| "write it again");
+            self.fault("member/new-history is corrupt", remedy, revision.map(Fix::NewHistory));
+        }
+        Ok(())
+    }
+
     /// Checks that store and log belong to the identity and to each other.
     fn check_data(&mut self, paths: &Paths, record: &Record, store: Checked<Option<&Store>>) -> anyhow::Result<()> {
         if let Ok(Some(store)) = store
@@ -179,6 +253,8 @@ impl Findings {
             self.identity_fault(what, sole_member::prove(paths, Some(store), None)?);
             return Ok(());
         }
+        let is_foreign = |store| check_store(store, &paths.store, record).is_err() && store.cluster_id().is_some();
+        let is_own = !matches!(store, Ok(Some(store)) if is_foreign(store));
         let store = store.and_then(|store| {
             let checked = match store {
                 Some(store) => check_store(store, &paths.store, record),
@@ -192,13 +268,17 @@ impl Findings {
         if let Some(report) = report {
             self.describe_log(report);
         }
+        let last = report.and_then(|log| log.last).map_or(0, |last| last.index);
+        let complete = usable.filter(|store| log.is_ok() && store.durable().last.index >= last);
+        self.check_new_history(paths, complete.map(|store| store.revision().0))?;
+        let can_copy = report.is_some() && is_own && stand_in::is_possible(&paths.root);
         if let Err(what) = store {
-            self.store_fault(what, record, report);
+            self.store_fault(paths, what, record, report, can_copy);
         } else {
             let applied = usable.map_or(0, |store| store.durable().last.index);
             // Such a store is an old copy, so its members table proves nothing.
             if let Err(gap) = check_gap(applied, &paths.store, report.and_then(|log| log.purged), &paths.wal) {
-                self.fault(gap, RESTORE_ADVICE, None);
+                self.fault(gap, if can_copy { COPY_ADVICE } else { RESTORE_ADVICE }, None);
             }
         }
         if let Err(what) = log {
@@ -207,12 +287,16 @@ impl Findings {
         Ok(())
     }
 
-    fn store_fault(&mut self, what: String, record: &Record, log: Option<&Report>) {
+    fn store_fault(&mut self, paths: &Paths, what: String, record: &Record, log: Option<&Report>, can_copy: bool) {
         let has_all = |log: &Report| log.purged.is_none() && log.last.map_or(0, |last| last.index) == log.entries;
         if log.is_some_and(has_all) && !record.began_with_data() {
             let remedy =
                 "the log has all writes since the beginning: put the store aside, and the next start makes it again";
             self.fault(what, remedy, Some(Fix::StoreFromLog));
+        } else if can_copy {
+            self.fault(what, COPY_ADVICE, None);
+        } else if let Some(lost) = lost_values(paths) {
+            self.fault(format!("{what}. It has lost {lost}"), LOST_VALUES_ADVICE, None);
         } else {
             self.fault(what, RESTORE_ADVICE, None);
         }

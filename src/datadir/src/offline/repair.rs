@@ -56,9 +56,14 @@ impl Repair {
                 paths.write_identity(record)?;
                 ("wrote member/identity.json again", kept)
             }
-            Fix::Unverified => {
-                DataDir::mark_verified(&paths.root)?;
-                ("the next start does not check again", None)
+            Fix::SetAside(file) => {
+                let name = file.file_name().unwrap_or_default().to_string_lossy();
+                ("put the corrupt file aside", self.move_to_backup(file, &name)?)
+            }
+            Fix::NewHistory(revision) => {
+                // In place, because a member that starts without this file would reuse the lost history's revisions.
+                new_history::mark(&paths.root, *revision)?;
+                ("wrote member/new-history again", None)
             }
             Fix::StoreFromLog => (
                 "the next start makes a new store",

@@ -75,6 +75,16 @@ impl OpenError {
         matches!(self, Self::Corrupt(_))
     }
 
+    /// Whether the store has lost data, so that a peer's copy would repair the member. A store of another member may be
+    /// somebody's only one.
+    pub fn is_store_lost(&self) -> bool {
+        use Mismatch::{Gap, StoreLost};
+        matches!(
+            self,
+            Self::Corrupt(Cause::Store { .. } | Cause::Mismatch(Gap { .. } | StoreLost { .. }))
+        )
+    }
+
     fn new(is_corrupt: bool, cause: Cause) -> Self {
         if is_corrupt {
             Self::Corrupt(cause)

@@ -25,7 +25,7 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::R
              {0}/member/doubted",
             data_dir.display()
         ),
-        Contents::Ready(record) | Contents::Removed(record) | Contents::Unverified(record) => record,
+        Contents::Ready(record) | Contents::Removed(record) => record,
     };
     let scratch = Scratch::new(&scratch_path(target))?;
     let dir = scratch.path();

@@ -23,7 +23,8 @@ pub(super) async fn confirm(shared: Arc<Shared>) {
     }
     loop {
         let others = shared.other_voters();
-        if shared.forgotten.lock().confirm_by_voters(&others) {
+        // A stand-in does not know the voters.
+        if !shared.store.is_stand_in() && shared.forgotten.lock().confirm_by_voters(&others) {
             break;
         }
         if let Some(committed) = shared.ask_leader().await {
@@ -88,6 +89,12 @@ impl Shared {
     }
 
     pub(super) fn check_may_campaign(&self) -> Result<(), Refusal> {
+        if self.store.is_stand_in() {
+            return Err(refusal(
+                Reason::NotReady,
+                "its store is corrupt, so it waits for a copy",
+            ));
+        }
         let LogPos { term, index } = last_entry(&self.wal, &self.store);
         allow_if(self.forgotten.lock().allows_candidate((term, index)))
     }

@@ -104,7 +104,7 @@ impl Shared {
     pub(super) async fn campaign(&self, pre_vote: bool) -> Result<(), Fatal<TypeConfig>> {
         self.timings.campaign_started();
         // Only a sole voter needs no pre-vote, and it has no peer that could confirm its files.
-        if pre_vote && self.check_may_campaign().is_err() {
+        if (pre_vote || self.store.is_stand_in()) && self.check_may_campaign().is_err() {
             return Ok(());
         }
         let pre_vote = pre_vote && !planted!(NoPreVote);

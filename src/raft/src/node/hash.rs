@@ -6,7 +6,6 @@ use crate::runtime;
 use quorate_store::Error;
 use quorate_types::Error as Refused;
 use quorate_types::proto::quorate::peer::{HashRequest, HashResponse, hash_response::State};
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 impl Node {
@@ -58,7 +57,7 @@ impl Shared {
             ..HashResponse::default()
         };
         // The difference is known. Another alarm for it would keep the repair from starting.
-        if self.quarantined.load(Ordering::Acquire) {
+        if self.doubts_data() {
             return state(State::Failed);
         }
         // After a restart or a snapshot, a new hash would read the whole file, and could not be compared with the leader's.

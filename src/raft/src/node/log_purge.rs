@@ -89,7 +89,7 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
 }
 
 impl Shared {
-    async fn purge(&self, upto: u64) -> Result<(), Fatal<crate::types::TypeConfig>> {
+    pub(super) async fn purge(&self, upto: u64) -> Result<(), Fatal<crate::types::TypeConfig>> {
         // openraft purges only what a snapshot covers, so let it name the last durable commit first.
         self.raft.trigger().snapshot().await?;
         let built = |m: &openraft::RaftMetrics<_>| m.snapshot.is_some_and(|id| position(id.index) >= upto);

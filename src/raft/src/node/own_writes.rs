@@ -16,14 +16,13 @@ use quorate_history::Proof;
 use quorate_store::{Received, planted};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Returns the snapshot if it may replace this member's data. An error means that they could not be saved.
 pub(super) async fn protect(shared: &Arc<Shared>, snapshot: Received) -> io::Result<Result<Received, Proof>> {
     let shared = shared.clone();
     blocking_io(move || {
-        // The keys of such a member are known to differ.
-        if shared.quarantined.load(Ordering::Acquire) {
+        // The keys of such a member are known to differ, or can't be saved.
+        if shared.doubts_data() {
             return Ok(Ok(snapshot));
         }
         let log = shared.own_log();

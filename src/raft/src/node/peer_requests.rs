@@ -235,7 +235,7 @@ impl Service {
             Request::Hash(query) => Response::Hash(self.shared.hash(query).await),
             Request::Inspect(query) => Response::Inspect(self.shared.inspect(query).await.into()),
             Request::Leave(_) => Response::Leave(self.shared.handle_stop_request(from.from)),
-            Request::Copy(_) => Response::Copy(self.shared.send_copy(from.from)),
+            Request::Copy(request) => Response::Copy(self.shared.send_copy(from.from, request)),
             Request::ReadIndex(query) => {
                 self.shared.check_may_confirm()?;
                 let index = if self.shared.leads() {
@@ -305,10 +305,13 @@ impl Service {
             .map_err(|error| malformed(&error))?;
         self.check_sender(&hello, true)?;
         let vote = message::get_vote(head.vote).map_err(|error| malformed(&error))?;
-        check_candidate(&hello, &vote)?;
-        self.shared.check_may_follow(&vote)?;
-        if !vote.committed {
-            return Err(malformed(&Malformed::NotCommitted));
+        let is_of_leader = vote.committed && vote.leader_id.voted_for == hello.from;
+        if is_of_leader || !self.shared.resync_request.is_to(hello.from) {
+            check_candidate(&hello, &vote)?;
+            self.shared.check_may_follow(&vote)?;
+            if !vote.committed {
+                return Err(malformed(&Malformed::NotCommitted));
+            }
         }
         let last = head
             .last
@@ -324,7 +327,8 @@ impl Service {
             }));
         }
         Ok(IncomingSnapshot {
-            resync: self.shared.take_resync_request(last),
+            resync: self.shared.take_resync_request(hello.from, last),
+            is_of_leader,
             shared: self.shared.clone(),
             vote,
             last,
@@ -378,6 +382,8 @@ pub struct IncomingSnapshot {
     last: LogId,
     /// Set if this member has requested it.
     resync: Option<ResyncTransfer>,
+    /// Only a requested snapshot comes from another member.
+    is_of_leader: bool,
 }
 
 impl IncomingSnapshot {
@@ -428,6 +434,12 @@ impl IncomingSnapshot {
     }
 
     async fn install_in_place(self, received: Received) -> Result<pb::Vote, Refusal> {
+        if !self.is_of_leader {
+            return Err(refusal(
+                Reason::NotReady,
+                "this member's log does not continue the copy",
+            ));
+        }
         let comparison = self.shared.own_log().check_snapshot(&received, &self.vote, self.last);
         let unreadable = |error| refusal(Reason::Malformed, format!("the snapshot can't be read: {error}"));
         let meta = meta_of(Some(received.applied()), received.raft_membership()).map_err(unreadable)?;

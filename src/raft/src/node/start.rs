@@ -346,6 +346,9 @@ impl Node {
 
 impl Shared {
     async fn found_or_recover(&self, is_new: bool, founders: BTreeSet<u64>) -> Result<(), StartError> {
+        if self.store.is_stand_in() {
+            return Ok(());
+        }
         let voters = if is_new { founders } else { self.voters_found() };
         let is_only_voter = voters.iter().eq([&self.identity.member]);
         if is_new && !voters.is_empty() {

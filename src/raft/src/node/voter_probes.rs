@@ -149,7 +149,7 @@ impl Shared {
         ReachResponse {
             caller: connected.contains(&caller),
             quorum: self.is_quorum(|id| connected.contains(&id)),
-            unfit: self.quarantined.load(Ordering::Acquire) || *self.has_abdicated.borrow() || is_full || is_behind,
+            unfit: self.doubts_data() || *self.has_abdicated.borrow() || is_full || is_behind,
             applied: Some(*self.applied.borrow()),
             sync_millis: u64::try_from(self.log.sync_time().as_millis()).unwrap_or(u64::MAX),
             links,

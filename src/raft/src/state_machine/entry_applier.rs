@@ -69,14 +69,15 @@ pub(super) struct EntryApplier {
     queue: VecDeque<QueuedEntry>,
     outcomes: Vec<Outcome>,
     unfinished: Option<Unfinished>,
-    /// A snapshot was installed that only the next start loads. Until then nothing is applied, and the applied position
-    /// stays, so that no read takes the old state for the new one.
+    /// A snapshot was installed that only the next start loads, or the store is a stand-in. Until then nothing is applied,
+    /// and the applied position stays, so that no read takes the old state for the new one.
     awaits_restart: bool,
 }
 
 impl EntryApplier {
     pub fn new(applier: Applier, store: Store, log: LogStore, listeners: Arc<Listeners>) -> Self {
         Self {
+            awaits_restart: store.is_stand_in(),
             applier,
             store,
             log,
@@ -84,7 +85,6 @@ impl EntryApplier {
             queue: VecDeque::new(),
             outcomes: Vec::new(),
             unfinished: None,
-            awaits_restart: false,
         }
     }
 

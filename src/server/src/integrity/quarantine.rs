@@ -31,13 +31,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(5), Duration::from_secs(300));
 
 /// How long a member that leads waits for another one to take over.
-const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A copy of the leader's data that this process leaves for the next start.
+/// A copy of a peer's data that this process leaves for the next start.
 #[derive(Clone, Default)]
 pub struct PendingCopy(Arc<Mutex<Option<Box<Received>>>>);
 
 impl PendingCopy {
+    pub(super) fn set(&self, copy: Box<Received>) {
+        *self.0.lock() = Some(copy);
+    }
+
     /// Lets the next start open the copy, if there is one. Called when the store is closed. `log_first`: the first
     /// entry that the log still has.
     pub fn finish(&self, data_dir: &Path, log_first: u64) -> anyhow::Result<()> {
@@ -148,7 +152,7 @@ async fn copy_from_leader(member: &Arc<Member>, data_dir: &Path, pending: &Pendi
     another_leader(member).await?;
     info!("the CORRUPT alarm is disarmed; taking a copy of the leader's data");
     match member.node.resync().await? {
-        Resync::Ready(copy) => *pending.0.lock() = Some(copy),
+        Resync::Ready(copy) => pending.set(copy),
         Resync::Installed => DataDir::clear_quarantine(data_dir)?,
     }
     info!("took a copy of the leader's data; starting again with it");

@@ -111,7 +111,7 @@ fn etcd_versions(minors: RangeInclusive<u32>) -> String {
 
 async fn ask_member(config: &Config) -> Result<WayBack> {
     let own = match inspect(&config.data_dir, config.wal_dir.as_deref())? {
-        Contents::Ready(record) | Contents::Unverified(record) | Contents::Quarantined(record) => record.member,
+        Contents::Ready(record) | Contents::Quarantined(record) => record.member,
         Contents::Removed(_) | Contents::Empty => bail!("the cluster has removed this member, so it has no way back"),
     };
     let dialer = Dialer::for_own_member(config)?;

@@ -47,8 +47,7 @@ mod tests {
         let error = anyhow::Error::new(quorate_store::Error::Backend(error)).context("open the store");
         assert_eq!(
             with_causes(&Failure::Other(error)),
-            "open the store: the storage backend failed: backend is corrupt: page 7; restore this member from its \
-             peers or from a snapshot"
+            "open the store: the storage backend failed: backend is corrupt: page 7"
         );
     }
 }

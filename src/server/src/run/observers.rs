@@ -1,8 +1,8 @@
 //! Registers the metrics, and creates the observers through which the member's parts report to them.
 
-use super::stop_signals::Reporter;
+use super::stop_signals::{Reporter, StopReason};
 use crate::api::ops::node_state::State;
-use quorate_config::{ClusterState, Config, Gates, MetricsLevel};
+use quorate_config::{Config, Gates, MetricsLevel};
 use quorate_datadir::DataDir;
 use quorate_runtime::logging::Telemetry;
 use quorate_runtime::metrics::{Page, Registry, Source};
@@ -14,7 +14,6 @@ use quorate_telemetry::metrics::{
     self, applied_commands::Applied, disk::Disk, operation_counts::Counts, peers::Peers, requests::Slow, rpc::Rpc,
 };
 use std::sync::Arc;
-use tracing::warn;
 
 pub(super) struct Observers {
     pub registry: Arc<Registry>,
@@ -38,7 +37,7 @@ impl Observers {
         let disk = Arc::new(Disk::new(
             &registry,
             reporter.on_fatal(),
-            on_corruption(config),
+            on_corruption(config, reporter.clone()),
             conditions.clone(),
         )?);
         let activity = Arc::new(Activity::open(config)?);
@@ -82,13 +81,11 @@ impl Observers {
     }
 }
 
-/// Lets the next start check the whole store. Only with `auto` a member continues when that finds corruption.
-fn on_corruption(config: &Config) -> metrics::disk::OnCorruption {
-    let root = (config.initial_cluster_state == ClusterState::Auto).then(|| config.data_dir.clone());
-    Arc::new(move || {
-        if let Some(Err(error)) = root.as_deref().map(DataDir::mark_unverified) {
-            warn!(%error, "can't note that the store is corrupt");
-        }
+fn on_corruption(config: &Config, reporter: Reporter) -> metrics::disk::OnCorruption {
+    let (store, _) = DataDir::files(&config.data_dir, None);
+    Arc::new(move |what| {
+        let cause = format!("{}: backend is corrupt: {what}", store.display());
+        reporter.report(StopReason::StoreLost(cause));
     })
 }
 

@@ -18,12 +18,20 @@ use tracing::{error, info, warn};
 /// The variable that describes the corruption to the re-executed process. Without it, a start checks the data itself.
 const CORRUPTION_VARIABLE: &str = "QUORATE_DAMAGED_DATA";
 
+/// The same for a store that a peer's copy can replace.
+const LOST_STORE_VARIABLE: &str = "QUORATE_DAMAGED_STORE";
+
 /// The survivor of a recovery keeps this in its environment. Much later, it would let the member force a cluster again.
 const SUSPEND_VARIABLE: &str = "ETCD_SUSPEND_START";
 
 /// The corruption that the previous start found, if that caused the re-execution.
 pub(super) fn corruption() -> Option<String> {
     std::env::var(CORRUPTION_VARIABLE).ok()
+}
+
+/// Why the previous start has given up its store, if that caused the re-execution.
+pub(super) fn lost_store() -> Option<String> {
+    std::env::var(LOST_STORE_VARIABLE).ok()
 }
 
 /// The last signal that requested a shutdown. The process must not restart after it, and nothing else remembers one
@@ -67,7 +75,17 @@ pub(super) fn with_corrupt_data(telemetry: &Telemetry, stop_signal: &StopSignal,
         error = cause,
         "this member's data are corrupt; it keeps them, and starts again without opening them"
     );
-    replace(Some(cause), telemetry, stop_signal).unwrap_or(ExitCode::FAILURE)
+    replace(Some((CORRUPTION_VARIABLE, cause)), telemetry, stop_signal).unwrap_or(ExitCode::FAILURE)
+}
+
+/// Lets a member whose store is corrupt continue with its log. Returns only if this process can't be replaced, or has
+/// been signalled to exit.
+pub(super) fn without_store(telemetry: &Telemetry, stop_signal: &StopSignal, cause: &str) -> ExitCode {
+    warn!(
+        error = cause,
+        "this member's store is corrupt; it starts again with its log, and takes a peer's copy"
+    );
+    replace(Some((LOST_STORE_VARIABLE, cause)), telemetry, stop_signal).unwrap_or(ExitCode::FAILURE)
 }
 
 /// Restarts with what the data directory holds now. Returns only if this process can't be replaced, or has been
@@ -77,7 +95,7 @@ pub(super) fn as_before(telemetry: &Telemetry, stop_signal: &StopSignal) -> Exit
 }
 
 /// Returns the exit code if the process was signalled to exit, and `None` if it can't be replaced.
-fn replace(corruption: Option<&str>, telemetry: &Telemetry, stop_signal: &StopSignal) -> Option<ExitCode> {
+fn replace(finding: Option<(&str, &str)>, telemetry: &Telemetry, stop_signal: &StopSignal) -> Option<ExitCode> {
     telemetry.flush(LOG_FLUSH_TIMEOUT);
     // From here on, these signals wait until the new program has its handlers. A container's first process has no
     // default action, so the kernel would drop them.
@@ -88,16 +106,17 @@ fn replace(corruption: Option<&str>, telemetry: &Telemetry, stop_signal: &StopSi
         telemetry.flush(LOG_FLUSH_TIMEOUT);
         return Some(exit_by_signal(signal));
     }
-    let Err(error) = execute(corruption);
+    let Err(error) = execute(finding);
     let _ = exec::unblock_termination_signals();
     warn!(%error, "this member can't start again by itself; stopping");
     telemetry.flush(LOG_FLUSH_TIMEOUT);
     None
 }
 
-/// Runs this program in place of this process, with the same arguments.
-fn execute(corruption: Option<&str>) -> io::Result<!> {
-    let corruption = corruption.map(|corruption| (OsString::from(CORRUPTION_VARIABLE), OsString::from(corruption)));
-    let kept = std::env::vars_os().filter(|(name, _)| name != CORRUPTION_VARIABLE && name != SUSPEND_VARIABLE);
-    exec::reexec(kept.chain(corruption))
+/// Runs this program in place of this process, with the same arguments. `finding` is a variable for it, with its value.
+fn execute(finding: Option<(&str, &str)>) -> io::Result<!> {
+    let finding = finding.map(|(name, value)| (OsString::from(name), OsString::from(value)));
+    let dropped = [CORRUPTION_VARIABLE, LOST_STORE_VARIABLE, SUSPEND_VARIABLE];
+    let kept = std::env::vars_os().filter(|(name, _)| dropped.iter().all(|dropped| name != dropped));
+    exec::reexec(kept.chain(finding))
 }

@@ -3,7 +3,7 @@
 use super::start_frontend::Frontend;
 use super::stop_signals::{Events, StopReason};
 use super::{place_record, stop_wait, systemd, watch_hub};
-use crate::integrity::{periodic_check, quarantine};
+use crate::integrity::{periodic_check, quarantine, repair, scrub};
 use crate::member::Member;
 use crate::{access, auto_compaction, defragment, quota};
 use quorate_config::{COMPACT_HASH_CHECK, Config};
@@ -56,6 +56,9 @@ pub(super) async fn serve(
     ));
     let reporter = events.reporter.clone();
     let restart = move || reporter.report(StopReason::Restart);
+    tasks.spawn(scrub::run(member.clone(), events.reporter.on_fatal()));
+    tasks.spawn(repair::remember_peers(member.clone()));
+    tasks.spawn(repair::run(member.clone(), copy.clone(), restart.clone()));
     tasks.spawn(quarantine::run(member.clone(), config.data_dir.clone(), copy, restart));
 
     match events.next().await {

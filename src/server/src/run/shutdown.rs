@@ -24,6 +24,9 @@ pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The process exits at this time after the signal, whatever still runs. Acknowledged writes are in the log.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1300);
 
+/// The same before a restart in place, for which no supervisor waits. It may have to sync a peer's copy first.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+
 pub(super) fn shut_down(
     member: &Member,
     frontend: &Frontend,
@@ -44,6 +47,9 @@ pub(super) fn shut_down(
         info!(signal = name, "received signal; shutting down");
         // Transfer leadership before the ports close, so that clients learn the new leader and pending writes complete
         // there.
+        runtime.block_on(member.node.step_down(LEADER_TRANSFER_TIMEOUT));
+    }
+    if let StopReason::StoreLost(_) = ended {
         runtime.block_on(member.node.step_down(LEADER_TRANSFER_TIMEOUT));
     }
     // Clients that wait for a v2 key switch to another member.
@@ -69,7 +75,8 @@ pub(super) fn shut_down(
 fn start_shutdown_watchdog(telemetry: &Telemetry, ended: StopReason, is_auto: bool) {
     let telemetry = telemetry.clone();
     let watch = move || {
-        std::thread::sleep(SHUTDOWN_TIMEOUT);
+        let restarts = matches!(ended, StopReason::Restart | StopReason::StoreLost(_));
+        std::thread::sleep(if restarts { RESTART_TIMEOUT } else { SHUTDOWN_TIMEOUT });
         warn!("shutdown timed out; exiting now, recovery runs at the next start");
         if let StopReason::Fatal(reason) = &ended {
             fatal(&telemetry, "stopping after a fatal error", reason);
@@ -82,9 +89,11 @@ fn start_shutdown_watchdog(telemetry: &Telemetry, ended: StopReason, is_auto: bo
             }
             StopReason::Removed if !is_auto => std::process::exit(0),
             // Then a supervisor starts it again.
-            StopReason::Removed | StopReason::Fatal(_) | StopReason::RolledBack | StopReason::Restart => {
-                std::process::exit(1)
-            }
+            StopReason::Removed
+            | StopReason::Fatal(_)
+            | StopReason::StoreLost(_)
+            | StopReason::RolledBack
+            | StopReason::Restart => std::process::exit(1),
         }
     };
     if let Err(error) = std::thread::Builder::new().name("end".into()).spawn(watch) {

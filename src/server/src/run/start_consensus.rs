@@ -4,7 +4,7 @@ use super::connection_limits::message_bytes_max;
 use super::failure::Failure;
 use super::observers::Observers;
 use super::stop_signals::{Reporter, StopReason};
-use super::{force_new_cluster, place_record, start_handshake, watch_hub};
+use super::{force_new_cluster, place_record, reexec, start_handshake, watch_hub};
 use crate::access::authentication::Users;
 use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
@@ -19,7 +19,7 @@ use quorate_cluster::peer::dial::Dialer;
 use quorate_cluster::peer::incoming_state::PeerPort;
 use quorate_cluster::peer::link::{Links, PeerUrls};
 use quorate_cluster::peer::local_member::LocalMember;
-use quorate_config::{ByteSize, ClusterState, Config};
+use quorate_config::{ByteSize, Config};
 use quorate_datadir::open::{self, Files};
 use quorate_datadir::{DataDir, InitialMembers, convert};
 use quorate_raft::Node;
@@ -81,12 +81,17 @@ impl Starting {
         }
         let readers = Readers::new(&self.plan).context("start the threads that read values")?;
         let hub: Arc<OnceLock<Hub>> = Arc::default();
+        let open_files = if reexec::lost_store().is_some() {
+            open::stand_in::open
+        } else {
+            open::open
+        };
         let Files {
             store,
             applier,
             wal,
             is_quarantined,
-        } = open::open(data_dir, record, self.file_options(data_dir, hub.clone()))?;
+        } = open_files(data_dir, record, self.file_options(data_dir, hub.clone()))?;
         if let Some(threshold) = config.bootstrap_defrag_threshold {
             defragment(&store, threshold);
         }
@@ -194,8 +199,6 @@ impl Starting {
                 activity: observers.activity.clone(),
                 reporter: self.reporter.clone(),
             }),
-            // Only with `auto` does a member continue when this finds corruption.
-            verify: config.initial_cluster_state == ClusterState::Auto,
         }
     }
 

@@ -8,7 +8,8 @@ use super::start_frontend::Frontend;
 use super::stop_signals::StopReason;
 use super::{force_new_cluster, ports, publish, reexec, require_auth};
 use crate::api::ops::node_state::State;
-use crate::integrity::initial_check;
+use crate::integrity::quarantine::PendingCopy;
+use crate::integrity::{initial_check, repair};
 use crate::member::Member;
 use anyhow::Context;
 use quorate_cluster::bootstrap::startup_status::StartupStatus;
@@ -29,6 +30,7 @@ pub(super) async fn open(
     frontend: &Frontend,
     starting: Starting,
     opening: Arc<Opening>,
+    copy: &PendingCopy,
 ) -> Result<ControlFlow<StopReason, Arc<Member>>, Failure> {
     let Frontend { ports, state, .. } = frontend;
     let client = BootstrapClient {
@@ -72,6 +74,10 @@ pub(super) async fn open(
         Ok::<_, Failure>(member)
     };
     let member = tokio::task::spawn_blocking(open).await.context("start the member")??;
+    if let Some(cause) = reexec::lost_store() {
+        replace_store(&member, frontend, copy, cause).await;
+        return Ok(ControlFlow::Break(StopReason::Restart));
+    }
     state.started(member.clone());
     if state.is_converted() && member.store.incarnation(member.id).is_none() {
         ask_for_time(state);
@@ -90,6 +96,21 @@ pub(super) async fn open(
         member.users.hold.end_if_needless(&member.store);
     }
     Ok(joined.map_continue(|()| member))
+}
+
+/// Takes part in consensus until a peer has sent a copy. No client gets a response from the store's stand-in.
+async fn replace_store(member: &Member, frontend: &Frontend, copy: &PendingCopy, cause: String) {
+    let Frontend { ports, state, .. } = frontend;
+    state.publish_startup_status(StartupStatus {
+        reasons: vec![
+            cause,
+            "this member votes, and waits for a peer's copy of the data".to_owned(),
+        ],
+        ..StartupStatus::starting(member.cluster, member.id)
+    });
+    ask_for_time(state);
+    ports.peers.ready(member.node.service(), member.handshake.clone());
+    repair::take_copy(member, copy).await;
 }
 
 /// After a restore, a forced start or a repair, waits until the cluster has jumped past the numbers of the lost history.

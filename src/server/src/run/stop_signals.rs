@@ -12,6 +12,8 @@ pub(super) enum StopReason {
     Fatal(String),
     /// The cluster has removed this member permanently.
     Removed,
+    /// The store is so corrupt that it can't go on, and why.
+    StoreLost(String),
     /// The data directory is an older copy.
     RolledBack,
     /// The member has to restart, because its data were wrong or are replaced, or to force a new cluster.

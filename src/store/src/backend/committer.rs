@@ -343,6 +343,7 @@ impl Committer {
     }
 
     fn fail(&self, error: &Error) {
+        self.shared.report_corruption(error);
         let expected = {
             let mut control = self.shared.control.lock();
             control.failed = Some(Arc::new(error.clone()));

@@ -22,7 +22,7 @@ pub fn corrupt_value(path: &Path, revision: i64) -> Result<bool, Error> {
     let Opened { db, metadata, .. } = database::open(WaitingDisk::new(disk, 0), CACHE_BYTES)?;
     let id = RowId { main: revision, sub: 0 };
     let read = db.begin_read().during("begin a read of the backend")?;
-    let tables = ValueTables::open(&read, metadata.placement)?;
+    let tables = ValueTables::open(&read, metadata.placement, Default::default())?;
     let copy = |sealed: &[u8]| format::decode_value(id, sealed).map(<[u8]>::to_vec);
     let mut value = tables.reader(|_| {}).read(id, copy).unwrap_or_default();
     let Some(first) = value.first_mut() else {

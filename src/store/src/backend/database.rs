@@ -49,7 +49,8 @@ pub(super) fn open(disk: WaitingDisk, cache_bytes: usize) -> Result<Opened, Erro
 
 /// With `check_all`, reads the whole file, and refuses it if any of its pages is corrupt.
 pub(super) fn open_with(disk: WaitingDisk, cache_bytes: usize, check_all: bool) -> Result<Opened, Error> {
-    let disk = Checksummed::open(disk)?;
+    let mut disk = Checksummed::open(disk)?;
+    disk.is_strict = check_all;
     let new = disk.is_new();
     let format = disk.format();
     let walked = Rc::new(Cell::new(false));

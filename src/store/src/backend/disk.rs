@@ -19,6 +19,7 @@ mod checksummed;
 mod direct_writer;
 mod file;
 mod layout;
+pub(super) mod trees;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,9 +28,10 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::damage::KnownDamage;
 use super::{Error, Observer};
 
-pub(super) use checksummed::{Checksummed, write_format};
+pub(super) use checksummed::{Checksummed, check_superblock, write_format};
 pub(super) use direct_writer::DirectWriter;
 pub use file::{FileDisk, FileLocation, UnnamedLocation};
 
@@ -129,6 +131,7 @@ const RELEASE_BYTES: u64 = 4 << 20;
 pub(super) struct WaitingDisk {
     disk: Arc<dyn Disk>,
     space: Arc<Space>,
+    pub damage: Arc<KnownDamage>,
     reserve_bytes: u64,
 }
 
@@ -141,6 +144,7 @@ impl WaitingDisk {
         Self {
             disk,
             space,
+            damage: Arc::default(),
             reserve_bytes,
         }
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::RowId;
+use super::{Damage, RowId};
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -31,7 +31,7 @@ pub enum Error {
         source: Arc<io::Error>,
     },
     /// Stored bytes differ from those written. Must never be reported to a client as "not found".
-    #[error("backend is corrupt: {what}; restore this member from its peers or from a snapshot")]
+    #[error("backend is corrupt: {what}")]
     Corrupt { what: String },
     #[error("{doing}")]
     Database {
@@ -86,6 +86,17 @@ impl Error {
             | Self::Image { .. }
             | Self::Closed => false,
         }
+    }
+
+    /// Describes corruption.
+    pub(super) fn damage(&self, is_confined: bool) -> Damage {
+        let what = match self {
+            Self::Corrupt { what } => what.clone(),
+            Self::Foreign => "the head of the file is overwritten".to_owned(),
+            Self::Poisoned { source } => return source.damage(is_confined),
+            other => format!("{other}: the file was cut short"),
+        };
+        Damage { what, is_confined }
     }
 
     pub(super) fn disk(doing: &'static str) -> impl Fn(io::Error) -> Self {

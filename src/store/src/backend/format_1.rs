@@ -18,7 +18,7 @@ pub fn rewrite_in_format_1(disk: Arc<dyn Disk>) -> Result<(), Error> {
     let write = database::begin(&db)?;
     {
         let read = db.begin_read().during(doing)?;
-        let tables = ValueTables::open(&read, metadata.placement)?;
+        let tables = ValueTables::open(&read, metadata.placement, Default::default())?;
         let mut values = tables.reader(|_| {});
         let mut whole = write.open_table(format::VALUES).during(doing)?;
         let meta = read.open_table(format::META).during(doing)?;

@@ -13,6 +13,9 @@ pub trait Observer: Send + Sync + 'static {
     fn compaction_ended(&self, _took: Duration) {}
     /// The reserve is used up, and a commit begins to wait for space.
     fn stalled(&self) {}
+    /// Corruption keeps the store from applying or committing entries, so it needs another file. Called before any
+    /// caller gets the error, and possibly more than once.
+    fn unusable(&self, _what: &str) {}
     /// Called once, at the first failure. Nothing is made durable afterwards, so the process should exit.
     fn fatal(&self, _error: &Error) {}
 }

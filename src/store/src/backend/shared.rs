@@ -15,6 +15,7 @@ use super::change::{Applied, Cost, RowId, SystemTable, SystemWrite};
 use super::defragment::{Handover, Touched};
 use super::disk::WaitingDisk;
 use super::error::Error;
+use super::observer::Observer;
 use super::pending::{Chunk, Pending};
 use super::snapshot_export::Image;
 use super::synced_log::SyncedLog;
@@ -45,8 +46,8 @@ impl Queued {
     }
 }
 
-#[derive(Debug)]
 pub(super) struct Shared {
+    pub observer: Arc<dyn Observer>,
     pub pending: Pending,
     /// The disk below the current file.
     pub disk: ArcSwap<WaitingDisk>,
@@ -124,6 +125,12 @@ pub(super) enum Role {
     Retired,
 }
 
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared").finish_non_exhaustive()
+    }
+}
+
 impl Shared {
     /// Wakes the committing thread, or calls `on_work`. Must not be called while the control lock is held.
     pub fn wake(&self) {
@@ -140,8 +147,32 @@ impl Shared {
 
     pub fn read_failed(&self, error: &Error) {
         if !matches!(error, Error::Closed) {
+            self.report_corruption(error);
             self.control.lock().read_failure.get_or_insert_with(|| error.clone());
             self.wake();
+        }
+    }
+
+    /// Tells the observer if corruption has caused this error, which ends the backend.
+    pub fn report_corruption(&self, error: &Error) {
+        let known = &self.disk.load().damage;
+        let damage = match error {
+            error if error.is_corruption() => Some(error.damage(false)),
+            // Only the reader that has met the page gets the cause.
+            Error::Database { source, .. } if matches!(**source, redb::Error::PreviousIo) => {
+                known.get().filter(|damage| !damage.is_confined)
+            }
+            // redb may object to the keys in a corrupt leaf.
+            Error::Database { .. } => known.get(),
+            _ => None,
+        };
+        let is_in_use = {
+            let control = self.control.lock();
+            control.role == Role::Current && control.failed.is_none() && control.read_failure.is_none()
+        };
+        if let Some(damage) = damage.filter(|_| is_in_use) {
+            self.observer.unusable(&damage.what);
+            known.note(damage);
         }
     }
 

@@ -28,8 +28,8 @@ pub(super) const FIRST_RECORD: Bound<&[u8]> = Bound::Included(&[OWN + 1]);
 /// One commit, unaffected by later ones. It pins pages of the file, and nothing in memory.
 #[derive(Clone)]
 pub(crate) struct Image {
-    tables: Arc<Tables>,
-    shared: Arc<Shared>,
+    pub(super) tables: Arc<Tables>,
+    pub(super) shared: Arc<Shared>,
 }
 
 impl Image {
@@ -160,7 +160,7 @@ impl Image {
             .transpose()
     }
 
-    fn file<T>(&self, result: Result<T, impl Into<redb::Error>>) -> Result<T, Error> {
+    pub(super) fn file<T>(&self, result: Result<T, impl Into<redb::Error>>) -> Result<T, Error> {
         file_reads::assert_allowed();
         let result = result.during("read an image out of the file");
         result.inspect_err(|error| self.shared.read_failed(error))

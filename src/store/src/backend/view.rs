@@ -11,7 +11,9 @@ use bytes::Bytes;
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable};
 
 use super::change::{Applied, RowId, SystemTable};
+use super::damage::KnownDamage;
 use super::database::CommitMetadata;
+use super::disk::Disk;
 use super::error::{Context, Error};
 use super::format::{self, MetaRow};
 use super::shared::Shared;
@@ -24,6 +26,8 @@ pub(super) struct Tables {
     pub values: ValueTables,
     pub system: ReadOnlyTable<&'static [u8], &'static [u8]>,
     pub metadata: CommitMetadata,
+    pub disk: Weak<dyn Disk>,
+    pub damage: Arc<KnownDamage>,
     /// Keeps the file open.
     _file: Arc<InUse>,
 }
@@ -54,16 +58,19 @@ impl std::fmt::Debug for Published {
 impl Published {
     pub fn new(db: &Database, file: Arc<InUse>, metadata: CommitMetadata, shared: &Arc<Shared>) -> Result<Self, Error> {
         let read = db.begin_read().during("begin a read of the backend")?;
+        let disk = shared.disk.load();
         let tables = Tables {
             meta: read.open_table(format::META).during("open table meta")?,
-            values: ValueTables::open(&read, metadata.placement)?,
+            values: ValueTables::open(&read, metadata.placement, disk.damage.clone())?,
             system: read.open_table(format::SYSTEM).during("open table system")?,
             metadata,
+            disk: disk.downgrade(),
+            damage: disk.damage.clone(),
             _file: file,
         };
         Ok(Self {
             tables: Arc::new(tables),
-            allocated: shared.disk.load().disk().allocated().unwrap_or_default(),
+            allocated: disk.disk().allocated().unwrap_or_default(),
             bound: metadata.bound,
             shared: Arc::downgrade(shared),
         })

@@ -11,6 +11,10 @@ impl Store {
     /// aborts for an incoming snapshot, which brings a new file anyway. An error changes nothing, unless the store has
     /// failed. Blocks.
     pub fn defragment(&self) -> Result<(), Error> {
+        // Its copy would replace the corrupt file.
+        if self.is_stand_in() {
+            return Err(Error::SnapshotInProgress);
+        }
         let slot = Slot::for_copy(&self.root)?;
         let disk = slot.root.location.incoming()?;
         let location = slot.root.location.clone();

@@ -19,6 +19,7 @@ mod members;
 mod model;
 mod ranges;
 mod readers;
+mod scrub;
 mod snapshot;
 mod snapshot_crash;
 mod stepped;

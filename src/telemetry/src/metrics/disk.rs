@@ -26,8 +26,8 @@ pub struct Disk {
     conditions: Arc<Conditions>,
 }
 
-/// Called before `on_fatal`, if a read may have found corruption.
-pub type OnCorruption = Arc<dyn Fn() + Send + Sync>;
+/// Gets the corruption that has made the store unusable. Called before `on_fatal`.
+pub type OnCorruption = Arc<dyn Fn(&str) + Send + Sync>;
 
 impl Disk {
     pub fn new(
@@ -126,11 +126,11 @@ impl quorate_store::backend::Observer for Disk {
         );
     }
 
+    fn unusable(&self, what: &str) {
+        (self.on_corruption)(what);
+    }
+
     fn fatal(&self, error: &quorate_store::backend::Error) {
-        // Once redb has read corrupt data, it gives other readers an error that does not name the corruption.
-        if error.is_corruption() || matches!(error, quorate_store::backend::Error::Database { .. }) {
-            (self.on_corruption)();
-        }
         (self.on_fatal)(format!("backend: {:#}", anyhow::Error::new(error.clone())));
     }
 }
@@ -148,7 +148,7 @@ mod tests {
         let disk = Disk::new(
             &Registry::new(),
             Arc::new(move |reason| *reported.lock() = reason),
-            Arc::new(|| ()),
+            Arc::new(|_| ()),
             Arc::default(),
         );
         disk.unwrap().fatal(&Error::Disk {

@@ -6,7 +6,7 @@ use crate::format::{self, Head, RECORD};
 use crate::segment::Location;
 
 /// The part of a segment that is in memory. It moves along with the scan.
-pub(super) struct Window<'a> {
+pub(crate) struct Window<'a> {
     segment: &'a Segment,
     /// Bytes per disk read, unless a record is larger.
     step: u64,
@@ -15,7 +15,7 @@ pub(super) struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    pub(super) fn new(segment: &'a Segment, step: u64) -> Self {
+    pub(crate) fn new(segment: &'a Segment, step: u64) -> Self {
         Self {
             segment,
             step,
@@ -25,7 +25,7 @@ impl<'a> Window<'a> {
     }
 
     /// Returns `len` bytes from offset `at`. The caller must ensure that the file has them.
-    pub(super) fn get(&mut self, at: u64, len: usize) -> Result<&[u8], Error> {
+    pub(crate) fn get(&mut self, at: u64, len: usize) -> Result<&[u8], Error> {
         let end = at + len as u64;
         debug_assert!(end <= self.segment.bytes);
         if at < self.start || end > self.start + self.bytes.len() as u64 {
@@ -51,7 +51,7 @@ impl<'a> Window<'a> {
     }
 
     /// Head and body of the record at offset `at`. The inner error says why there is no valid record.
-    pub(super) fn record(&mut self, at: u64) -> Result<Result<(Head, &[u8]), String>, Error> {
+    pub(crate) fn record(&mut self, at: u64) -> Result<Result<(Head, &[u8]), String>, Error> {
         let rest = self.segment.bytes - at;
         if rest < RECORD as u64 {
             return Ok(Err("the segment ends".into()));

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::time::Duration;
 
+use crate::kubectl::wait_for;
 use crate::process;
 use crate::release::{NAME, Release, TIMEOUT, finish};
 use crate::settings::Settings;
@@ -63,7 +64,13 @@ pub fn corruption(settings: &Settings) -> String {
     let domain = format!(".{}.svc", release.namespace);
     let killed = process::kill(|args| args.contains(&name.as_str()) && args.iter().any(|arg| arg.contains(&domain)));
     assert_eq!(killed, 1, "the processes of {corrupted}");
-    let replaced = release.wait_replaced(&corrupted, before[&corrupted], REPLACEMENT_TIMEOUT);
+    let has_copy = || match std::fs::read(&store) {
+        Ok(bytes) if bytes.starts_with(b"quorate backend") => Ok(()),
+        _ => Err("the store is still corrupt".to_owned()),
+    };
+    let ((), repaired) = wait_for("a copy from a peer", REPLACEMENT_TIMEOUT, has_copy);
+    release.wait_members(3, TIMEOUT);
+    assert_eq!(release.ids(), before, "the member repairs itself");
     load.wait_acknowledged(100);
-    format!("replaced in {:.1} s; {}", replaced.as_secs_f32(), finish(load))
+    format!("repaired in {:.1} s; {}", repaired.as_secs_f32(), finish(load))
 }

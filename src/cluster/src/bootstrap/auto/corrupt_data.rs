@@ -1,5 +1,6 @@
-//! A member whose data can't be read. They may be the only copy of some acknowledged writes, so it keeps them as they
-//! are, and queries the others until a quorum says that it has been removed.
+//! A member whose data can't be read, and that a peer's copy of the store would not repair. They may be the only copy of
+//! some acknowledged writes, so it keeps them as they are, and queries the others until a quorum says that it has been
+//! removed.
 
 use std::collections::BTreeMap;
 

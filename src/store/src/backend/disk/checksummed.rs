@@ -20,6 +20,9 @@
 //! The checksum covers the page's number, so that a page written to the wrong offset is noticed. The checksum 0 stands
 //! for a page that was never written. In an intact file redb never reads such a page. A read of one means that page and
 //! checksum were both lost, to a hole in the file.
+//!
+//! redb fails for good after an error. So it gets a corrupt leaf of values if it can still work with it. Each value has
+//! a CRC of its own, so only the corrupt ones are lost, and a compaction can remove them.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,15 +30,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 use redb::BackendError;
 
-use super::{WaitingDisk, layout};
-use crate::backend::Error;
+use super::trees::{Node, Trees};
+use super::{Disk, WaitingDisk, layout};
 use crate::backend::format::Format;
+use crate::backend::{Damage, Error};
 
-const PAGE: u64 = 4096;
+pub(super) const PAGE: u64 = 4096;
 /// Checksums in one page.
 const GROUP: u64 = PAGE / 4;
 /// Space for redb's header. The rest of its sector is the CRC.
-const HEADER_MAX: usize = SECTOR - 4;
+pub(super) const HEADER_MAX: usize = SECTOR - 4;
 /// Number of checksums that are looked up at once. Most reads are of one page.
 const CHECKSUMS_AT_ONCE: usize = 16;
 /// The disk is assumed to write a sector of this size completely or not at all.
@@ -50,6 +54,8 @@ const MAGIC: &[u8; 16] = b"quorate backend\n";
 pub(in crate::backend) struct Checksummed {
     disk: WaitingDisk,
     format: Format,
+    /// Whether a corrupt leaf of values is an error too.
+    pub is_strict: bool,
     /// Length as redb sees it.
     len: AtomicU64,
     /// Each group is loaded when it is first needed.
@@ -101,6 +107,7 @@ impl Checksummed {
         let checksummed = Self {
             disk,
             format,
+            is_strict: false,
             len: AtomicU64::new(len),
             groups: RwLock::default(),
         };
@@ -125,7 +132,7 @@ impl Checksummed {
         // A file gets its final name only after redb has written to it, so an empty one has lost its pages.
         if len > 0 {
             let mut header = [0; layout::LEN];
-            let read = self.read_header(&mut header);
+            let read = read_header(self.disk.disk(), &mut header);
             read.map_err(|error| Error::database("read the header of the backend file")(error.into()))?;
             if layout::stored_len(&header).is_none_or(|stored| stored <= len) {
                 return Ok(());
@@ -241,15 +248,28 @@ impl Checksummed {
         Some((group, bytes))
     }
 
-    fn read_header(&self, out: &mut [u8]) -> io::Result<()> {
-        let mut sector = [0; SECTOR];
-        self.disk.read(page_at(0), &mut sector)?;
-        let (body, crc) = sector.split_at(HEADER_MAX);
-        if crc32c::crc32c(body).to_le_bytes() != *crc {
-            return Err(checksum_error("header"));
+    /// The first page of a run in one group whose checksum does not match.
+    fn first_corrupt(&self, first: u64, bytes: &[u8]) -> io::Result<Option<u64>> {
+        let parts = bytes.chunks(CHECKSUMS_AT_ONCE * PAGE as usize);
+        for (part, first) in parts.zip((first..).step_by(CHECKSUMS_AT_ONCE)) {
+            let mut expected = [0; CHECKSUMS_AT_ONCE];
+            self.expected(first, &mut expected[..part.len() / PAGE as usize])?;
+            if let Some(page) = first_mismatch(first, part, expected) {
+                return Ok(Some(page));
+            }
         }
-        out.copy_from_slice(&body[..out.len()]);
-        Ok(())
+        Ok(None)
+    }
+
+    /// Records the corruption, and decides whether redb gets the node.
+    #[cold]
+    fn judge(&self, node: Node, page: u64) -> io::Result<()> {
+        let error = page_error(page);
+        let is_usable = |trees: Trees<'_>| trees.is_usable_leaf(node);
+        let is_confined = !self.is_strict && Trees::read(self.disk.disk()).is_ok_and(is_usable);
+        let what = error.to_string();
+        self.disk.damage.note(Damage { what, is_confined });
+        if is_confined { Ok(()) } else { Err(error) }
     }
 
     fn write_header(&self, data: &[u8]) -> io::Result<()> {
@@ -271,33 +291,16 @@ impl redb::StorageBackend for Checksummed {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "read beyond the end of the backend file").into());
         }
         if offset == 0 && out.len() <= HEADER_MAX {
-            return Ok(self.read_header(out)?);
+            return Ok(read_header(self.disk.disk(), out)?);
         }
+        let mut corrupt = None;
         for (page, run) in runs(offset, out.len())? {
             let bytes = &mut out[run];
             self.disk.read(page_at(page), bytes)?;
-            let mut pages = bytes.chunks(PAGE as usize).zip(page..);
-            loop {
-                let some = pages.by_ref().take(CHECKSUMS_AT_ONCE);
-                let mut found = [(0, 0); CHECKSUMS_AT_ONCE];
-                let mut len = 0;
-                for ((bytes, page), found) in some.zip(&mut found) {
-                    *found = (page, checksum(page, bytes));
-                    len += 1;
-                }
-                let Some((first, _)) = found[..len].first() else { break };
-                let mut expected = [0; CHECKSUMS_AT_ONCE];
-                self.expected(*first, &mut expected[..len])?;
-                if let Some(((page, _), _)) = found[..len]
-                    .iter()
-                    .zip(expected)
-                    .find(|((_, found), expected)| found != expected)
-                {
-                    return Err(checksum_error(&format!("page {page}")).into());
-                }
-            }
+            corrupt = corrupt.or(self.first_corrupt(page, bytes)?);
         }
-        Ok(())
+        let len = out.len();
+        Ok(corrupt.map_or(Ok(()), |page| self.judge(Node { offset, len }, page))?)
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
@@ -356,6 +359,47 @@ pub(in crate::backend) fn write_format(disk: &WaitingDisk, format: Format) -> Re
     disk.write(0, &page)
         .and_then(|()| disk.sync())
         .map_err(Error::disk("write the head of the backend file"))
+}
+
+pub(in crate::backend) fn check_superblock(disk: &dyn Disk) -> Result<(), Error> {
+    let mut head = [0; 24];
+    let read = disk.read(0, &mut head);
+    read.map_err(Error::disk("read the head of the backend file"))?;
+    check_head(&head).map(drop)
+}
+
+pub(super) fn read_header(disk: &dyn Disk, out: &mut [u8]) -> io::Result<()> {
+    let mut sector = [0; SECTOR];
+    disk.read(page_at(0), &mut sector)?;
+    let (body, crc) = sector.split_at(HEADER_MAX);
+    if crc32c::crc32c(body).to_le_bytes() != *crc {
+        return Err(checksum_error("header"));
+    }
+    out.copy_from_slice(&body[..out.len()]);
+    Ok(())
+}
+
+pub(super) fn read_unchecked(disk: &dyn Disk, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    runs(offset, out.len())?.try_for_each(|(page, run)| disk.read(page_at(page), &mut out[run]))
+}
+
+/// Compares committed pages with their checksums on the disk, which the next start will use.
+pub(super) fn verify(disk: &dyn Disk, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    for (first, run) in runs(offset, bytes.len())? {
+        let mut stored = vec![0; 4 * (run.len() / PAGE as usize)];
+        disk.read(checksums_at(first / GROUP) + 4 * (first % GROUP), &mut stored)?;
+        let expected = stored.as_chunks().0.iter().copied().map(u32::from_le_bytes);
+        if let Some(page) = first_mismatch(first, &bytes[run], expected) {
+            return Err(page_error(page));
+        }
+    }
+    Ok(())
+}
+
+fn first_mismatch(first: u64, bytes: &[u8], expected: impl IntoIterator<Item = u32>) -> Option<u64> {
+    let mut pages = (first..).zip(bytes.chunks(PAGE as usize)).zip(expected);
+    let found = pages.find(|((page, bytes), expected)| checksum(*page, bytes) != *expected);
+    found.map(|((page, _), _)| page)
 }
 
 fn check_head(head: &[u8; 24]) -> Result<Format, Error> {
@@ -431,6 +475,10 @@ fn logical_len(physical: u64) -> u64 {
     let body = physical.saturating_sub(PAGE);
     let group = body / ((GROUP + 1) * PAGE);
     group * GROUP * PAGE + (body % ((GROUP + 1) * PAGE)).saturating_sub(PAGE)
+}
+
+fn page_error(page: u64) -> io::Error {
+    checksum_error(&format!("page {page}"))
 }
 
 fn checksum_error(what: &str) -> io::Error {

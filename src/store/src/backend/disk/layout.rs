@@ -7,8 +7,8 @@
 /// Field offsets in the header of redb's file format 3.
 const MAGIC: &[u8; 9] = b"redb\x1A\x0A\xA9\x0D\x0A";
 const PAGE_SIZE: usize = 12;
-const REGION_HEADER_PAGES: usize = 16;
-const REGION_DATA_PAGES: usize = 20;
+pub(super) const REGION_HEADER_PAGES: usize = 16;
+pub(super) const REGION_DATA_PAGES: usize = 20;
 const FULL_REGIONS: usize = 24;
 const TRAILING_DATA_PAGES: usize = 28;
 pub(super) const LEN: usize = 32;

@@ -1,12 +1,14 @@
 //! Reads the sealed values of one commit.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use redb::{AccessGuard, Cursor, Key, ReadOnlyTable, ReadTransaction, ReadableTable, StorageError, TableError};
 
 use super::pieces::{PIECES, PieceId};
 use super::{Placement, StoredValue, distance, packing};
 use crate::backend::change::RowId;
+use crate::backend::damage::KnownDamage;
 use crate::backend::error::{Context, Error};
 use crate::backend::format;
 use crate::file_reads;
@@ -23,10 +25,11 @@ pub(in crate::backend) struct ValueTables {
     whole: ReadOnlyTable<RowId, Stored>,
     /// Missing until a commit of format 2 has made it.
     pieces: Option<ReadOnlyTable<PieceId, Stored>>,
+    damage: Arc<KnownDamage>,
 }
 
 impl ValueTables {
-    pub fn open(read: &ReadTransaction, placement: Placement) -> Result<Self, Error> {
+    pub fn open(read: &ReadTransaction, placement: Placement, damage: Arc<KnownDamage>) -> Result<Self, Error> {
         let pieces = match read.open_table(PIECES) {
             Err(TableError::TableDoesNotExist(_)) => None,
             opened => Some(opened.during("open table pieces")?),
@@ -35,6 +38,7 @@ impl ValueTables {
             placement,
             whole: read.open_table(format::VALUES).during("open table values")?,
             pieces,
+            damage,
         })
     }
 
@@ -72,6 +76,19 @@ impl<F: Fn(&Error)> ValueReader<'_, F> {
 
     /// The same, with the packed bytes.
     pub fn read_stored<T>(
+        &mut self,
+        id: RowId,
+        with: impl FnOnce(StoredValue<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let damage = &self.tables.damage;
+        self.find_stored(id, with).inspect_err(|error| {
+            if error.is_corruption() {
+                damage.note(error.damage(true));
+            }
+        })
+    }
+
+    fn find_stored<T>(
         &mut self,
         id: RowId,
         with: impl FnOnce(StoredValue<'_>) -> Result<T, Error>,

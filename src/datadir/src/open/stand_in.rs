@@ -1,0 +1,92 @@
+//! Opens the log of a member whose store is corrupt, and an empty store in its place.
+//!
+//! The member can then vote and acknowledge entries. The stand-in lives in memory, and knows only the members. The corrupt
+//! file is not opened, and keeps its name until a snapshot from a peer is durable.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_store::backend::disk::{Disk, FileLocation, Location};
+use quorate_store::command::Command;
+use quorate_store::{Applied, Store, backend};
+use quorate_types::proto::etcdserverpb::Member;
+use quorate_types::proto::quorate::ClusterInit;
+
+use super::{Files, OpenError, Options, open_log};
+use crate::dir::QUARANTINED;
+use crate::overlay::Overlay;
+use crate::{DataDir, Record, peers};
+
+/// Whether the member in this directory has peers that could send it a copy, and a log to go on with.
+pub fn is_possible(root: &Path) -> bool {
+    DataDir::identity(root).is_some_and(|record| {
+        let has_peers = members(root, &record).iter().any(|other| other.id != record.member.0);
+        has_peers && record.log_made && !record.history.forcing
+    })
+}
+
+/// Blocks.
+pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<Files, OpenError> {
+    let wal = open_log(dir, record, options.log, None)?;
+    let path = dir.store();
+    let failed = |error| OpenError::of_store(error, &path);
+    let location = StandIn {
+        empty: Overlay::empty(),
+        corrupt: FileLocation::new(&path),
+    };
+    options.store.is_stand_in = true;
+    let (store, mut applier) = Store::open_in(Box::new(location), options.store, options.events).map_err(failed)?;
+    // The stand-in claims the last committed entry, so that raft looks for none that is purged.
+    if let Some(last) = wal
+        .committed()
+        .into_iter()
+        .chain(wal.state().0)
+        .max_by_key(|pos| pos.index)
+    {
+        let entry = Applied {
+            index: last.index,
+            term: last.term,
+        };
+        let init = Command::ClusterInit(ClusterInit {
+            cluster_id: record.cluster.0,
+            members: members(dir.root(), record),
+            incarnations: Vec::new(),
+        });
+        applier.apply(entry, vec![init], &mut Vec::new()).map_err(failed)?;
+        store.flush().map_err(failed)?;
+    }
+    Ok(Files {
+        store,
+        applier,
+        wal,
+        is_quarantined: dir.paths().has_marker(QUARANTINED),
+    })
+}
+
+fn members(root: &Path, record: &Record) -> Vec<Member> {
+    peers::read(root).unwrap_or_else(|| record.origin.members().to_vec())
+}
+
+#[derive(Debug)]
+struct StandIn {
+    empty: Overlay,
+    corrupt: FileLocation,
+}
+
+impl Location for StandIn {
+    fn current(&self) -> Result<Option<Arc<dyn Disk>>, backend::Error> {
+        self.empty.current()
+    }
+
+    fn incoming(&self) -> Result<Arc<dyn Disk>, backend::Error> {
+        self.corrupt.incoming()
+    }
+
+    fn adopt(&self) -> Result<(), backend::Error> {
+        self.corrupt.adopt()
+    }
+
+    fn discard(&self) {
+        self.corrupt.discard();
+    }
+}

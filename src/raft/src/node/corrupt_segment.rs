@@ -1,0 +1,39 @@
+//! Gets rid of a corrupt segment of the log. The store has the effects of its entries, and each later segment repeats the
+//! vote, so nothing is forgotten. A follower that lacks these entries gets a snapshot.
+
+use super::Node;
+use crate::peer::Purge;
+use crate::runtime::blocking_io;
+use quorate_wal::SegmentId;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Node {
+    /// Purges the log past a segment, unless it is still needed. The next scrub shows whether the segment is gone.
+    pub async fn discard_segment(&self, segment: SegmentId) {
+        let shared = &self.shared;
+        let (done, left) = oneshot::channel();
+        shared.wal.leave(segment, Box::new(|result| drop(done.send(result))));
+        let (Ok(Ok(())), (_, Some(last))) = (left.await, shared.wal.state()) else {
+            return;
+        };
+        let mut applied = self.applied();
+        let _ = timeout(APPLY_TIMEOUT, applied.wait_for(|applied| *applied >= last.index)).await;
+        let store = shared.store.clone();
+        let Ok(durable) = blocking_io(move || store.flush().map_err(std::io::Error::other)).await else {
+            return;
+        };
+        let upto = last.index;
+        let is_held = shared.holds.lowest().is_some_and(|held| held < upto);
+        if durable.last.index >= upto && !is_held && shared.purge(upto).await.is_ok() {
+            shared.holds.announce_purge(Purge {
+                upto,
+                last: upto,
+                is_urgent: true,
+            });
+        }
+    }
+}

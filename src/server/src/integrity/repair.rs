@@ -1,0 +1,157 @@
+//! Repairs a corrupt store. The member keeps its log and its vote all the time.
+//!
+//! ```text
+//!   a scrub, or the read of a value, finds corruption ── the member serves the rest ──┐
+//!                                                                                     ├─► a peer's copy ─► restart
+//!   the store can't start, apply or commit ── restart with an empty stand-in ─────────┘
+//! ```
+//!
+//! Without a copy, the member says what is lost. It is whole again once a compaction has removed the corrupt values.
+
+use super::quarantine::{LEADER_TRANSFER_TIMEOUT, PendingCopy};
+use super::scrub;
+use crate::member::Member;
+use quorate_datadir::peers;
+use quorate_raft::node::resync::{Resync, ResyncError};
+use quorate_types::Backoff;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tracing::{error, info, warn};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Pause after each round in which no peer has sent a copy.
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
+
+/// After a failed transfer, the member pauses this many times as long, because each one costs a peer a whole read.
+const FAILED_PAUSE_FACTOR: u32 = 3;
+
+/// A member with peers examines its own file only if no copy has come within this time.
+const COPY_PATIENCE: Duration = Duration::from_secs(10);
+
+/// How often a state that lasts is logged again.
+const REPORT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Watches over the store of a member that serves, until it has to restart; then calls `restart`.
+pub async fn run(member: Arc<Member>, pending: PendingCopy, restart: impl Fn()) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Some(damage) = member.store.damage() else { continue };
+        warn!(what = damage.what, "this member's store is corrupt");
+        let is_copy_pending = tokio::select! {
+            is_copy_pending = take_copy(&member, &pending) => is_copy_pending,
+            () = do_without_copy(&member) => false,
+        };
+        if is_copy_pending {
+            member.node.step_down(LEADER_TRANSFER_TIMEOUT).await;
+            return restart();
+        }
+        info!("this member's store is whole again");
+    }
+}
+
+/// Asks the peers until the store needs no copy any more, or until one waits for the next start. True in that case.
+pub async fn take_copy(member: &Member, pending: &PendingCopy) -> bool {
+    let mut backoff = BACKOFF;
+    let mut report_at = Instant::now() + COPY_PATIENCE;
+    // Only once, or members that are all corrupt would pass the leadership around.
+    let mut hands_over = true;
+    while member.store.needs_copy() {
+        if std::mem::take(&mut hands_over) {
+            member.node.step_down(LEADER_TRANSFER_TIMEOUT).await;
+        }
+        let begun = Instant::now();
+        match member.node.copy_from_any().await {
+            Ok(Resync::Ready(copy)) => {
+                info!("took a copy of a peer's data; starting again with it");
+                pending.set(copy);
+                return true;
+            }
+            Ok(Resync::Installed) => return false,
+            // Release 0.5.0 sends a copy only while it leads.
+            Err(ResyncError::NoLeader) => hands_over = true,
+            Err(error) if report_at <= Instant::now() && has_peers(member) => {
+                error!(%error, "this member's store is corrupt, and no peer has sent a copy; trying again");
+                report_at = Instant::now() + REPORT_INTERVAL;
+            }
+            Err(_) => {}
+        }
+        let after_failure = (begun.elapsed() * FAILED_PAUSE_FACTOR).min(REPORT_INTERVAL);
+        sleep(backoff.next_delay().max(after_failure)).await;
+    }
+    false
+}
+
+/// Reports what is lost, and returns when nothing is.
+async fn do_without_copy(member: &Arc<Member>) {
+    if has_peers(member) {
+        sleep(COPY_PATIENCE).await;
+    }
+    while member.store.needs_copy() {
+        let compacted = member.store.compacted();
+        if let Err(error) = examine(member).await {
+            error!(
+                error = format!("{error:#}"),
+                "this member's store is corrupt, and can't be examined"
+            );
+        }
+        let report_at = Instant::now() + REPORT_INTERVAL;
+        while member.store.needs_copy() && member.store.compacted() == compacted && Instant::now() < report_at {
+            sleep(POLL_INTERVAL).await;
+        }
+        let (done, removed) = tokio::sync::oneshot::channel();
+        member
+            .store
+            .on_compacted(member.store.compacted(), |result| drop(done.send(result)));
+        let _ = tokio::time::timeout(COPY_PATIENCE, removed).await;
+    }
+}
+
+/// Ends the store's need of a copy if the corruption has cost no value.
+async fn examine(member: &Arc<Member>) -> anyhow::Result<()> {
+    let in_pages = scrub::pages(member).await?;
+    if let Some(damage) = in_pages.as_ref().filter(|damage| !damage.is_confined) {
+        // To read all values now could end the member.
+        error!(
+            what = damage.what,
+            "the structure of this member's store is corrupt, so it may not start again: copy its keys while it serves, \
+             or restore a backup"
+        );
+        return Ok(());
+    }
+    match (member.store.describe_loss(&scrub::values(member).await?), in_pages) {
+        (Some(lost), _) => error!(
+            lost,
+            "this member has lost values, and serves all others: put or delete the keys whose current value is lost, and \
+             compact the history"
+        ),
+        // The corrupt bytes lie between the values, or a cache still has the right ones.
+        (None, Some(_)) => crate::defragment::on_request(member).await?,
+        (None, None) => member.store.forget_damage(),
+    }
+    Ok(())
+}
+
+fn has_peers(member: &Member) -> bool {
+    !super::others(member).is_empty()
+}
+
+/// Keeps a copy of the members table beside the store. Runs until the future is dropped.
+pub async fn remember_peers(member: Arc<Member>) {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    let mut written = None;
+    loop {
+        let members = member.store.members();
+        if written.as_ref() != Some(&members) {
+            let data_dir = member.data_dir.clone();
+            let write = move || {
+                let is_current = peers::read(&data_dir).as_ref() == Some(&members);
+                // On a full disk, the next round tries again.
+                (is_current || peers::write(&data_dir, members.clone()).is_ok()).then_some(members)
+            };
+            written = tokio::task::spawn_blocking(write).await.ok().flatten();
+        }
+        sleep(INTERVAL).await;
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads the store and the log again and again, so that corruption is found while the peers still have good copies.
+//!
+//! The pauses are random, so members scrub at different times. They grow with the time that the disk takes.
+
+use crate::member::Member;
+use quorate_store::backend::{Damage, PageScrub, ValueScrub};
+use quorate_wal as wal;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+/// The mean time from the start to the first pass, and the shortest mean time between two passes.
+const FIRST_REST: Duration = Duration::from_secs(5);
+const REST_MIN: Duration = Duration::from_secs(20);
+/// The pause after a slice of about a MiB is this many times its duration, so a scrub takes 2 % of the disk's time.
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_millis(125);
+/// So that one hang of the disk does not suspend the scrub for long.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Runs until the future is dropped. The store records what this finds in it, and [`super::repair`] acts on that.
+/// `on_fatal` gets an I/O error of the log; the store reports its own.
+pub async fn run(member: Arc<Member>, on_fatal: Arc<dyn Fn(String) + Send + Sync>) {
+    rest(FIRST_REST).await;
+    // Only an earlier process can have left a corrupt value in a valid page without a record of it.
+    let mut has_checked_values = false;
+    loop {
+        let begun = Instant::now();
+        if member.store.damage().is_none() {
+            let is_intact = matches!(pages(&member).await, Ok(None));
+            has_checked_values = has_checked_values || is_intact && values(&member).await.is_ok();
+        }
+        if let Err(error) = log(&member).await {
+            return on_fatal(format!("log: {:#}", anyhow::Error::new(error)));
+        }
+        debug!(took = ?begun.elapsed(), "scrubbed the store and the log");
+        rest(begun.elapsed().max(REST_MIN)).await;
+    }
+}
+
+/// The worst corruption in the pages of the store.
+pub(super) async fn pages(member: &Member) -> anyhow::Result<Option<Damage>> {
+    let store = member.store.clone();
+    let scrub = paced(move |scrub: &mut PageScrub| store.scrub_pages(scrub)).await?;
+    Ok(scrub.found)
+}
+
+/// The values that can't be read.
+pub(super) async fn values(member: &Member) -> anyhow::Result<ValueScrub> {
+    let store = member.store.clone();
+    paced(move |scrub| store.scrub_values(scrub)).await
+}
+
+async fn log(member: &Member) -> Result<(), wal::Error> {
+    let log = member.node.wal().clone();
+    match paced(move |scrub| log.scrub(scrub))
+        .await
+        .map_err(anyhow::Error::downcast::<wal::Error>)
+    {
+        Err(Ok(wal::Error::Corrupt { segment, offset, what })) => {
+            warn!(%segment, offset, what, "a segment of the log is corrupt; purging it once the store has its entries");
+            member.node.discard_segment(segment).await;
+            Ok(())
+        }
+        Err(Ok(error)) => Err(error),
+        // Any other error means that the process is stopping.
+        Ok(_) | Err(Err(_)) => Ok(()),
+    }
+}
+
+/// Runs the slices of one pass, each on a thread that may block.
+async fn paced<S, E>(slice: impl Fn(&mut S) -> Result<ControlFlow<()>, E> + Clone + Send + 'static) -> anyhow::Result<S>
+where
+    S: Default + Send + 'static,
+    E: std::error::Error + Send + Sync + 'static,
+{
+    let mut state = S::default();
+    loop {
+        let slice = slice.clone();
+        let work = move || {
+            let begun = Instant::now();
+            slice(&mut state).map(|flow| (state, flow, begun.elapsed()))
+        };
+        let (next, flow, took) = tokio::task::spawn_blocking(work).await??;
+        if flow.is_break() {
+            return Ok(next);
+        }
+        state = next;
+        sleep((took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+async fn rest(mean: Duration) {
+    sleep(mean.mul_f64(rand::random_range(0.5..1.5))).await;
+}
