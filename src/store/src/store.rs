@@ -16,6 +16,7 @@ mod range_result;
 mod read;
 mod restore;
 mod room;
+mod scrub;
 mod snapshot;
 mod usage;
 

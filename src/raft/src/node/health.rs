@@ -124,7 +124,7 @@ impl Shared {
         Health {
             reaches_receiver: connected.contains(&receiver),
             reaches_quorum: self.is_quorum(|id| connected.contains(&id)),
-            unfit: self.quarantined.load(Ordering::Acquire) || is_full || is_behind,
+            unfit: self.doubts_data() || is_full || is_behind,
             applied: Some(*self.applied.borrow()),
             sync_millis: u64::try_from(self.log.sync_time().as_millis()).unwrap_or(u64::MAX),
             links: self.survey.links().into_iter().map(link_survey::put_link).collect(),

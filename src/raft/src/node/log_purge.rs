@@ -103,7 +103,7 @@ impl Shared {
         followers.map(|id| self.matched(id)).min().unwrap_or(u64::MAX)
     }
 
-    async fn purge(&self, upto: u64) -> Result<(), Fatal<crate::types::TypeConfig>> {
+    pub(super) async fn purge(&self, upto: u64) -> Result<(), Fatal<crate::types::TypeConfig>> {
         // openraft purges only what a snapshot covers, so let it name the last durable commit first.
         self.raft.trigger().snapshot().await?;
         let built = |m: &openraft::RaftMetrics<_>| m.snapshot.is_some_and(|id| position(id.index) >= upto);
