@@ -12,8 +12,7 @@
 //! path. A caller is anonymous until the entry point has authenticated it.
 //!
 //! * `connection`, `ticket`, `upload`, `decoded_size` — the steps above;
-//! * `overhead` — the memory of connections and open requests; `refusing_budget`, `waiting_budget` — budgets that
-//!   refuse, and that wait;
+//! * `overhead` — the memory of connections and open requests; `queue` — the order of those that wait;
 //! * `refusal` — the causes, and their texts.
 //!
 //! Invariants: a request waits for memory at most once, and the requests that it waits for never wait for memory. A
@@ -22,33 +21,32 @@
 mod connection;
 mod decoded_size;
 mod overhead;
+mod queue;
 mod refusal;
-mod refusing_budget;
 #[cfg(test)]
 mod tests;
 mod ticket;
 mod upload;
-mod waiting_budget;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use quorate_room::Charge;
+use quorate_room::{Account, Ceiling};
 use quorate_runtime::memory_plan::{Limit, Plan, Source};
 use quorate_runtime::refusals::Refusals;
 use tokio::time::Instant;
 
 pub use self::connection::{Connection, ResponseMemory};
 pub use self::refusal::{Cause, Refusal};
-pub use self::refusing_budget::Charge;
 pub use self::ticket::Ticket;
 pub use self::upload::Received;
 pub(crate) use self::upload::{Upload, WAITING_MAX};
 
 use self::connection::Registry;
 use self::overhead::Overhead;
-use self::refusing_budget::Meter;
-use self::waiting_budget::Queue;
+use self::queue::Queue;
 
 /// Longest body or message of an anonymous caller. Logins and entries of the discovery service are much shorter.
 pub const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
@@ -105,52 +103,73 @@ impl Default for Limits {
 
 /// The budgets that all listeners share.
 pub struct Admission {
-    limits: Limits,
+    elements_max: Ceiling,
+    body_deadline: Duration,
+    refusal_log: Arc<Refusals>,
     started: Instant,
     overhead: Overhead,
     connections: Registry,
     authenticated: Budgets,
     anonymous: Budgets,
-    responses: Arc<Queue>,
+    responses: Queue,
     refusals: [AtomicU64; Cause::ALL.len()],
 }
 
 /// The budgets of one class of callers.
 struct Budgets {
     /// The part of the overhead that belongs to long-lived requests and their connections.
-    long_lived: Arc<Meter>,
+    long_lived: Account,
     /// Bodies, as their bytes arrive.
-    arrived: Arc<Meter>,
+    arrived: Account,
     /// Bodies for which `arrived` had no room, with their whole length.
-    queue: Arc<Queue>,
+    queue: Queue,
 }
 
 impl Budgets {
-    fn new(limits: &Limits, part: usize) -> Self {
+    fn new() -> Self {
         Self {
-            long_lived: Meter::new(limits.overhead_bytes / part),
-            arrived: Meter::new(limits.body_bytes / part / 2),
-            queue: Queue::new(limits.body_bytes / part / 2),
+            long_lived: Account::new(0),
+            arrived: Account::new(0),
+            queue: Queue::new(),
         }
     }
 
+    fn resize(&self, limits: &Limits, part: usize) {
+        self.long_lived.set_limit(limits.overhead_bytes / part);
+        self.arrived.set_limit(limits.body_bytes / part / 2);
+        self.queue.account.set_limit(limits.body_bytes / part / 2);
+    }
+
     fn body_bytes(&self) -> usize {
-        self.arrived.used() + self.queue.used()
+        self.arrived.used() + self.queue.account.used()
     }
 }
 
 impl Admission {
     pub fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self {
+        let admission = Self {
+            elements_max: Ceiling::default(),
+            body_deadline: limits.body_deadline,
+            refusal_log: limits.refusals.clone(),
             started: Instant::now(),
-            overhead: Overhead::new(&limits),
+            overhead: Overhead::new(),
             connections: Registry::default(),
-            authenticated: Budgets::new(&limits, 1),
-            anonymous: Budgets::new(&limits, ANONYMOUS_PART),
-            responses: Queue::new(limits.response_bytes),
+            authenticated: Budgets::new(),
+            anonymous: Budgets::new(),
+            responses: Queue::new(),
             refusals: Default::default(),
-            limits,
-        })
+        };
+        admission.resize(&limits);
+        Arc::new(admission)
+    }
+
+    /// Takes the sizes from `limits`. Clients keep what they hold, until they end or are evicted.
+    pub fn resize(&self, limits: &Limits) {
+        self.elements_max.set(limits.elements_max);
+        self.overhead.resize(limits);
+        self.authenticated.resize(limits, 1);
+        self.anonymous.resize(limits, ANONYMOUS_PART);
+        self.responses.account.set_limit(limits.response_bytes);
     }
 
     /// How often a request was refused, or a connection evicted, for this cause.
@@ -163,7 +182,7 @@ impl Admission {
         [
             ("connections", self.overhead.used()),
             ("bodies", self.authenticated.body_bytes() + self.anonymous.body_bytes()),
-            ("responses", self.responses.used()),
+            ("responses", self.responses.account.used()),
         ]
     }
 
@@ -181,12 +200,12 @@ impl Admission {
 
     /// Whether idle connections and short requests hold so much memory that it is worth waiting for.
     fn has_short_lived_memory(&self) -> bool {
-        self.overhead.used().saturating_sub(self.long_lived_bytes()) > self.limits.overhead_bytes / 8
+        self.overhead.used().saturating_sub(self.long_lived_bytes()) > self.overhead.limit() / 8
     }
 
     fn refuse(&self, cause: Cause) -> Refusal {
         self.refusals[cause as usize].fetch_add(1, Ordering::Relaxed);
-        let refusals = &self.limits.refusals;
+        let refusals = &self.refusal_log;
         refusals.record(quorate_types::refusal::Limit::Overload, cause.label(), cause.text());
         Refusal::Overload(cause)
     }

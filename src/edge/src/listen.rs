@@ -266,6 +266,12 @@ impl Server {
         &self.admission
     }
 
+    /// Takes the numbers of connections and the sizes of admission from `limits`.
+    pub fn resize(&self, limits: &ListenLimits) {
+        self.slots.resize(limits);
+        self.admission.resize(&limits.admission);
+    }
+
     /// A second group of ports that shares the limits of this one but stops separately.
     pub fn with_shared_limits(&self) -> Self {
         Self {

@@ -68,7 +68,7 @@ pub use caller::{Caller, ClientApi, Token};
 pub use connection::Rpc;
 pub use method::{Kind, Method};
 pub use observe::{CallRecord, NoObserver, RpcObserver};
-pub use reply::{PieceFuture, Reply, ReplyBody};
+pub use reply::{PieceFuture, PrepareFuture, Reply, ReplyBody};
 pub use stream::{Incoming, Outgoing};
 
 /// The handlers behind the transport.

@@ -34,7 +34,7 @@ use quorate_types::proto::quorate::peer::{LogId, MemberState, Refused, Witnessed
 use quorate_types::{Lineage, MemberId};
 use quorate_wal::{LogPos, Wal};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::SetOnce;
@@ -70,6 +70,8 @@ pub struct Handshake {
     pub serves: AtomicBool,
     /// This member will force a new cluster unless a quorum responds.
     pub may_force: AtomicBool,
+    /// The memory that this member may use, for its peers.
+    pub memory_limit_bytes: AtomicU64,
     has_stepped_aside: AtomicBool,
     identity: Identity,
     place: Mutex<Place>,
@@ -98,6 +100,7 @@ impl Handshake {
             forgotten: Arc::new(Mutex::new(Forgotten::at_start(identity.has_copied_files))),
             serves: AtomicBool::new(false),
             may_force: AtomicBool::new(false),
+            memory_limit_bytes: AtomicU64::new(0),
             has_stepped_aside: AtomicBool::new(false),
             identity,
             place: Mutex::new(place),
@@ -123,6 +126,13 @@ impl Handshake {
     /// The peers that have responded lately.
     pub fn contacts(&self) -> BTreeMap<u64, Contact> {
         self.contacts.recent()
+    }
+
+    /// The lowest memory limit that another member has told this process.
+    pub fn lowest_peer_memory(&self) -> Option<u64> {
+        let mut limits = self.contacts.memory_limits.lock().clone();
+        limits.retain(|peer, _| self.store.member(MemberId(*peer)).is_some());
+        limits.into_values().min()
     }
 
     /// Records the lineage. A member that has none takes that of its leader, or of a peer that serves. Other peers may have
@@ -183,6 +193,7 @@ impl Handshake {
             of_receiver: self.store.newest_batch(peer),
             epochs: None,
             is_unconfirmed: self.is_unconfirmed(),
+            memory_limit_bytes: self.memory_limit_bytes.load(Ordering::Relaxed),
         })
     }
 

@@ -8,6 +8,7 @@
 //! Entries stay in memory until they are synced, and followers commit them without the leader's disk. So a batch also
 //! waits while too much is not synced.
 
+use quorate_room::Ceiling;
 use quorate_wal::Wal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,16 +53,19 @@ pub struct LogSpace {
     writable: Box<dyn Fn() -> u64 + Send + Sync>,
     preparing: Box<dyn Fn() -> bool + Send + Sync>,
     has_backlog: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) unsynced_bytes_max: Ceiling,
 }
 
 impl LogSpace {
     pub fn of(wal: Wal, unsynced_bytes_max: usize) -> Self {
         let preparer = wal.clone();
         let writer = wal.clone();
+        let unsynced_bytes_max = Ceiling::new(unsynced_bytes_max);
         Self {
             segments_hold_reserve: wal.segment_bytes() > GROWING.from_batch,
             preparing: Box::new(move || preparer.is_preparing()),
-            has_backlog: Box::new(move || writer.unsynced_bytes() > unsynced_bytes_max),
+            unsynced_bytes_max: unsynced_bytes_max.clone(),
+            has_backlog: Box::new(move || writer.unsynced_bytes() > unsynced_bytes_max.get()),
             ..Self::new(wal.space(), move || wal.writable_bytes())
         }
     }
@@ -74,6 +78,7 @@ impl LogSpace {
             writable: Box::new(writable),
             preparing: Box::new(|| false),
             has_backlog: Box::new(|| false),
+            unsynced_bytes_max: Ceiling::default(),
         }
     }
 

@@ -20,6 +20,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::vote::leader_id_std::LeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
+use quorate_room::Ceiling;
 use quorate_store::planted;
 use quorate_wal::{LogPos, Wal};
 use std::collections::BTreeSet;
@@ -54,7 +55,7 @@ pub struct LogStore {
     syncs: Arc<PendingSyncs>,
     flushed: Flushed,
     sole_voter: Arc<SoleVoter>,
-    read_bytes: usize,
+    pub(crate) read_bytes: Ceiling,
     timings: Arc<ElectionTimings>,
     voted: VotedTerm,
     /// Learns when its batches are appended and synced.
@@ -78,7 +79,7 @@ impl LogStore {
             syncs: Arc::default(),
             flushed: Flushed::upto(last.map_or(0, |last| last.index)),
             sole_voter: Arc::default(),
-            read_bytes: READ_BYTES,
+            read_bytes: Ceiling::new(READ_BYTES),
             timings: Arc::default(),
             proposer: None,
         }
@@ -91,11 +92,12 @@ impl LogStore {
 
     /// Sets the size of the pieces in which entries are read, instead of [`READ_BYTES`].
     pub fn with_read_bytes(self, read_bytes: usize) -> Self {
-        Self { read_bytes, ..self }
+        self.read_bytes.set(read_bytes);
+        self
     }
 
     pub(crate) fn read_bytes(&self) -> usize {
-        self.read_bytes
+        self.read_bytes.get()
     }
 
     /// The position up to which the log is durable.
@@ -126,7 +128,7 @@ impl LogStore {
     /// Reads the first entries of `range`. Fails unless the log has the very first one.
     pub(crate) fn read_piece(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let start = range.start;
-        from_start(self.read(range, self.read_bytes)?, start)
+        from_start(self.read(range, self.read_bytes())?, start)
     }
 
     /// Whether the entries from openraft's `index` on can be read without waiting for the disk.
@@ -281,10 +283,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
             return Ok(Vec::new());
         }
         let entries = if self.is_cached(start) {
-            self.read(start..end, self.read_bytes)?
+            self.read(start..end, self.read_bytes())?
         } else {
             let log = self.clone();
-            blocking_io(move || log.read(start..end, log.read_bytes)).await?
+            blocking_io(move || log.read(start..end, log.read_bytes())).await?
         };
         // openraft truncates without waiting for the replication streams that it has closed, and any error here would
         // end consensus. It drops what such a stream has read. The log may have grown again since the read.

@@ -349,6 +349,12 @@ impl Node {
         &self.shared.proposer
     }
 
+    /// Changes the [`Options`] of these names.
+    pub fn resize(&self, queued_bytes: usize, unsynced_bytes: usize, read_bytes: usize) {
+        self.shared.proposer.resize(queued_bytes, unsynced_bytes);
+        self.shared.log.read_bytes.set(read_bytes);
+    }
+
     pub fn store(&self) -> &Store {
         &self.shared.store
     }

@@ -35,6 +35,7 @@ use in_flight::{InFlight, Waiter};
 use parking_lot::Mutex;
 use progress::ApplyClock;
 use queue::{Queue, Slots};
+use quorate_room::Ceiling;
 use quorate_store::Reservation;
 use quorate_store::command::{Command, Effect, Outcome, Principal};
 use std::sync::Arc;
@@ -82,7 +83,7 @@ pub struct Proposer {
     id: ProposerId,
     clocks: Arc<Clocks>,
     v2_clock: Arc<V2Clock>,
-    queued_bytes_max: usize,
+    queued_bytes_max: Ceiling,
     in_flight: Mutex<InFlight>,
     space: LogSpace,
     pub(crate) throttle: Arc<WriteThrottle>,
@@ -141,7 +142,7 @@ impl Proposer {
             id,
             clocks,
             v2_clock,
-            queued_bytes_max,
+            queued_bytes_max: Ceiling::new(queued_bytes_max),
             in_flight: Mutex::default(),
             space,
             throttle: Arc::default(),
@@ -158,6 +159,11 @@ impl Proposer {
             held_up_at: Mutex::default(),
             forwarding_stalls: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn resize(&self, queued_bytes: usize, unsynced_bytes: usize) {
+        self.queued_bytes_max.set(queued_bytes);
+        self.space.unsynced_bytes_max.set(unsynced_bytes);
     }
 
     /// Queues a command. The receiver gets the outcome when this member has applied the command. Dropping the receiver
@@ -244,7 +250,7 @@ impl Proposer {
 
     /// Called with the queue locked, so that several callers cannot all claim the same last room.
     fn admit(&self, queue: &Queue, command: &Command, grows_store: bool) -> Result<(), ProposeError> {
-        if queue.commands >= QUEUED_COMMANDS_MAX || queue.bytes >= self.queued_bytes_max {
+        if queue.commands >= QUEUED_COMMANDS_MAX || queue.bytes >= self.queued_bytes_max.get() {
             return Err(ProposeError::TooManyRequests);
         }
         if !self
@@ -337,7 +343,7 @@ impl Proposer {
 mod tests {
     use super::queue::tests::put;
     use super::*;
-    use quorate_store::{MemoryDemand, ReservedMemory};
+    use quorate_room::Account;
 
     fn proposer(space: LogSpace) -> Proposer {
         let id = ProposerId { member: 1, boot: 1 };
@@ -405,18 +411,26 @@ mod tests {
     #[test]
     fn a_reservation_outlives_its_caller_until_the_command_ends() {
         let proposer = proposer(LogSpace::unlimited());
-        let memory = Arc::<ReservedMemory>::default();
-        let reserved = || memory.reserve(MemoryDemand::default()).1.growth;
-        let (reservation, _) = memory.reserve(MemoryDemand {
-            growth: 7,
-            ..MemoryDemand::default()
-        });
+        let memory = Account::new(7);
+        let reservation = Reservation::new(Some(memory.force(7)), None, 0);
         let caller = proposer.propose_for(&Principal::Unnamed, &put(1), Some(reservation), || false);
         let sequence = proposer.next_batch().unwrap();
         drop(caller);
-        assert_eq!(reserved(), 7);
+        assert_eq!(memory.used(), 7);
         proposer.fail(sequence, ProposeError::Unknown);
-        assert_eq!(reserved(), 0);
+        assert_eq!(memory.used(), 0);
+    }
+
+    /// A smaller member holds the values of a whole entry at once, and can wait for its disk only between entries.
+    #[test]
+    fn values_that_puts_keep_fill_a_batch() {
+        let proposer = proposer(LogSpace::unlimited());
+        for _ in 0..4 {
+            let reservation = Reservation::new(None, None, 600 << 10);
+            let proposed = proposer.propose_for(&Principal::Unnamed, &put(1), Some(reservation), || false);
+            assert!(proposed.is_ok());
+        }
+        assert_eq!(proposer.queue.lock().batches.len(), 2);
     }
 
     /// However commands end, the number of those that wait returns to exactly 0.

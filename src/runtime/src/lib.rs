@@ -2,7 +2,6 @@
 //!
 //! * [`logging`]: logging that never blocks the node.
 //! * [`memory_plan`]: the memory limit, and the share of each component.
-//! * [`memory_budget`]: a limit on memory that many requests share.
 //! * [`metrics`]: the metrics registry and the page for Prometheus.
 //! * [`tls`]: TLS configuration, reloaded when its files change.
 //! * [`refusals`]: counts and logs what a member refuses because of a limit.
@@ -22,7 +21,6 @@ pub mod command_signals;
 pub mod error_chain;
 pub mod hosts;
 pub mod logging;
-pub mod memory_budget;
 pub mod memory_plan;
 pub mod metrics;
 pub mod panics;

@@ -18,6 +18,8 @@ pub use quorate_os::process::anonymous_bytes;
 
 const MIB: u64 = 1 << 20;
 
+const STATE_BYTES_MIN: u64 = 4 * MIB;
+
 /// The memory that the process may use, and where that limit comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
@@ -119,13 +121,10 @@ pub struct Plan {
     pub responses: usize,
     /// Watch events queued for all clients together. The watch hub's own input queue has the same limit.
     pub events: usize,
-    /// The watch events of one transaction, with their previous values. They can't be sent in parts, so this is the
-    /// point of refusal and no share.
-    pub transaction_events: usize,
     /// Large watch events that are queued or being sent. They are counted at twice their size, and overlap with `events`.
     pub large_events: usize,
-    /// The stored values that one write may keep or return. This too is a point of refusal.
-    pub loaded_values: usize,
+    /// The stored values that one write may keep with `ignore_value`. This is a point of refusal, and no share.
+    pub kept_values: usize,
     /// Pieces of lists that are read before their clients want them.
     pub read_ahead: usize,
     /// Number of threads that read uncached values, not bytes. A disk reaches its rate only with many reads in flight.
@@ -146,7 +145,7 @@ impl Plan {
             usize::try_from(bytes).unwrap_or(usize::MAX)
         };
         // Half, because the allocator needs up to half as much again for an index that grows in random order.
-        let state = (limit.bytes.saturating_sub(20 * MIB) / 2).max(4 * MIB);
+        let state = (limit.bytes.saturating_sub(20 * MIB) / 2).max(STATE_BYTES_MIN);
         let state = usize::try_from(state).unwrap_or(usize::MAX / 2);
         // A limit is meant for this process, but other programs need the machine's memory too.
         let cache = |part, least_mib, most_shared_mib, most_mib| match limit.source {
@@ -172,9 +171,8 @@ impl Plan {
             requests: share(16, 4, 256),
             responses: share(8, 8, 256),
             events: share(16, 4, 64),
-            transaction_events: usize::try_from(limit.bytes / 2).unwrap_or(usize::MAX),
             large_events: share(8, 8, u64::MAX / MIB),
-            loaded_values: share(4, 4, u64::MAX / MIB),
+            kept_values: share(4, 4, u64::MAX / MIB),
             read_ahead: usize::try_from((limit.bytes / 256).clamp(MIB / 4, 16 * MIB)).unwrap_or(usize::MAX),
             // Each thread keeps about 1 MiB in its own heap.
             readers: (limit.bytes / (32 * MIB)).clamp(4, 16) as usize,
@@ -183,6 +181,22 @@ impl Plan {
             connections: usize::try_from((limit.bytes / 4 * 3).saturating_sub(8 * MIB) / CONNECTION_BYTES)
                 .unwrap_or(usize::MAX)
                 .max(200),
+        }
+    }
+
+    /// The plan for a new limit of a process that has started with this one. redb can't resize the cache of an open file,
+    /// so the state gives up what that cache has too much.
+    pub fn resized(&self, limit: Limit) -> Self {
+        let new = Self::new(limit);
+        let excess = self.pages.saturating_sub(new.pages);
+        let state = new.state.saturating_sub(excess).max(STATE_BYTES_MIN as usize);
+        Self {
+            state,
+            v2_keys: state / 3 * 2,
+            pages: self.pages,
+            commit: self.commit,
+            readers: self.readers,
+            ..new
         }
     }
 

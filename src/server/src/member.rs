@@ -13,8 +13,8 @@ use quorate_raft::handshake::Handshake;
 use quorate_raft::proposer::Proposed;
 use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};
+use quorate_room::{Account, Charge};
 use quorate_runtime::logging::Telemetry;
-use quorate_runtime::memory_budget::Budget;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::pause_detection;
 use quorate_runtime::tls::Certificates;
@@ -27,7 +27,8 @@ use quorate_telemetry::metrics::operation_counts::Counts;
 use quorate_telemetry::metrics::requests::End;
 use quorate_types::proto::etcdserverpb::{AlarmType, ResponseHeader};
 use quorate_types::proto::quorate::{AlarmSet, ClusterInit};
-use quorate_types::{ClusterId, Error, MemberId, Revision, Status};
+use quorate_types::refusal::Limit;
+use quorate_types::{ClusterId, Code, Error, MemberId, Revision, Status};
 
 use quorate_store::command::{Command, Op, Outcome, Principal, level_of};
 use quorate_store::watch::Hub;
@@ -57,6 +58,9 @@ pub fn refuse_if_stale() -> Result<(), Error> {
 
 /// Memory that a pending command takes besides its own bytes: its call, its waiter and its place in a batch.
 const COMMAND_BYTES: usize = 1 << 10;
+
+/// How long a response waits for memory before its request is refused.
+const RESPONSE_MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Room for about 50,000 keepalives.
 const KEEPALIVE_BYTES: usize = 4 << 20;
@@ -94,12 +98,12 @@ pub struct Member {
     pub warnings: Warnings,
     /// Unix time of the last restorable moment that a backup has reported. 0: none.
     pub backup_time_ms: AtomicI64,
-    /// Memory for responses that are being built.
-    pub memory: Budget,
+    /// Memory that responses hold until they are sent, such as sorted keys.
+    responses: Account,
     /// Memory for writes between their arrival and their response.
-    writes: Budget,
-    /// Memory for the keepalives that wait on streams with many leases, in bytes.
-    pub keepalive_bytes: Semaphore,
+    writes: Account,
+    /// Memory for the keepalives that wait on streams with many leases.
+    pub keepalives: Account,
     pub readers: Arc<Readers>,
     /// Permits for long range reads, which run on the blocking pool.
     pub large_reads: Arc<Semaphore>,
@@ -162,9 +166,9 @@ impl Member {
             certificates: monitoring.certificates,
             warnings: Warnings::default(),
             backup_time_ms: AtomicI64::new(0),
-            memory: Budget::new(plan.responses),
-            writes: Budget::new(plan.writes),
-            keepalive_bytes: Semaphore::new(KEEPALIVE_BYTES),
+            responses: Account::new(plan.responses),
+            writes: Account::new(plan.writes),
+            keepalives: Account::new(KEEPALIVE_BYTES),
             readers: Arc::new(readers),
             large_reads,
             inspections: Arc::new(Semaphore::new(INSPECTIONS)),
@@ -173,6 +177,28 @@ impl Member {
             nospace_proposal: NospaceProposal::default(),
             memory_quota: MemoryQuota::new(plan),
         }
+    }
+
+    /// Gives the member's own accounts the sizes of a new plan.
+    pub fn resize(&self, plan: &Plan) {
+        self.memory_quota.resize(plan);
+        self.responses.set_limit(plan.responses);
+        self.writes.set_limit(plan.writes);
+        self.readers.resize(plan);
+        self.tenants.resize(plan);
+    }
+
+    /// Waits while other responses hold the memory. Refuses at once if `bytes` exceeds all of it.
+    pub async fn reserve_response(&self, bytes: usize) -> Result<Charge, Status> {
+        let all = self.responses.limit();
+        if bytes <= all
+            && let Ok(charge) = tokio::time::timeout(RESPONSE_MEMORY_TIMEOUT, self.responses.wait(bytes)).await
+        {
+            return Ok(charge);
+        }
+        let text =
+            format!("the response needs {bytes} bytes of memory, all requests share {all}: set a limit in the request");
+        Err(Status::new(Code::ResourceExhausted, text).because_of(Limit::ResponseSize))
     }
 
     /// A learner has no vote and serves only a few kinds of requests.
@@ -238,19 +264,20 @@ impl Member {
             None => waiting(Step::Limit, Box::pin(self.wait_for_share(principal, command))).await?,
         };
         let mut reservation = self.reserve_state(command).await?;
-        let loaded_bytes = reservation.loaded_bytes();
+        let kept_bytes = reservation.kept_bytes();
+        if kept_bytes > 0 {
+            let fits = MemoryQuota::check_kept(kept_bytes, self.handshake.lowest_peer_memory());
+            fits.map_err(|full| self.memory_quota.refuse(&self.store, full))?;
+        }
         if !share.is_empty() {
             reservation.hold(Box::new(share));
         }
         let proposal = self.counts.requests.proposal(Op::of(command));
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.
-            let mut held = waiting(
-                Step::Memory,
-                pin!(self.writes.take(command.encoded_len() + loaded_bytes + COMMAND_BYTES)),
-            )
-            .await;
-            if loaded_bytes > 0 {
+            let bytes = command.encoded_len() + kept_bytes + COMMAND_BYTES;
+            let mut held = Some(waiting(Step::Memory, pin!(self.writes.wait(bytes))).await);
+            if kept_bytes > 0 {
                 // Apply loads the values even if the caller has cancelled.
                 reservation.hold(Box::new(held.take()));
             }

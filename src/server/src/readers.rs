@@ -6,6 +6,7 @@
 //! [`Member::large_reads`]: crate::member::Member::large_reads
 
 use parking_lot::Mutex;
+use quorate_room::Account;
 use quorate_runtime::memory_plan::Plan;
 use quorate_types::{Error, Status};
 use std::io;
@@ -13,14 +14,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
 pub struct Readers {
     /// Only its blocking pool is used. That starts threads on demand, ends idle ones, and queues reads in order.
     runtime: Option<Runtime>,
     pool: Handle,
-    read_ahead_bytes: Arc<Semaphore>,
+    /// Memory for reads that no client waits for yet. Never wait for it, because stalled clients may hold all.
+    pub read_ahead: Account,
+    /// Memory for pieces of responses with large values. Whoever holds some waits for no other memory.
+    pub large_pieces: Account,
 }
 
 impl Readers {
@@ -29,11 +32,19 @@ impl Readers {
             .max_blocking_threads(plan.readers)
             .thread_name("read")
             .build()?;
-        Ok(Self {
+        let readers = Self {
             pool: runtime.handle().clone(),
             runtime: Some(runtime),
-            read_ahead_bytes: Arc::new(Semaphore::new(plan.read_ahead)),
-        })
+            read_ahead: Account::new(0),
+            large_pieces: Account::new(0),
+        };
+        readers.resize(plan);
+        Ok(readers)
+    }
+
+    pub fn resize(&self, plan: &Plan) {
+        self.read_ahead.set_limit(plan.read_ahead);
+        self.large_pieces.set_limit(plan.responses / 2);
     }
 
     /// Queues `read` at once, without waiting for a poll of the result.
@@ -48,16 +59,6 @@ impl Readers {
             read.map(|read| read())
         });
         Read { queued, task }
-    }
-
-    pub fn free_ahead(&self) -> usize {
-        self.read_ahead_bytes.available_permits()
-    }
-
-    /// Reserves memory for a read that no client waits for yet. It never waits, because stalled clients may hold all.
-    pub fn reserve_ahead(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let bytes = u32::try_from(bytes).ok()?;
-        self.read_ahead_bytes.clone().try_acquire_many_owned(bytes).ok()
     }
 }
 

@@ -19,6 +19,7 @@
 //! * [`publish`] — publishes this member to the cluster; [`require_auth`] — enables authentication;
 //! * [`watch_hub`] — starts the watch hub, drives its timers and logs its errors;
 //! * [`ports`] — binds and serves the ports; [`connection_limits`], [`descriptors`] — how many connections fit;
+//! * [`memory_limit`] — shares out the memory, also when its limit changes;
 //! * [`stop_wait`] — waits until the others can do without this member;
 //! * [`systemd`] — tells systemd that the member serves;
 //! * [`reexec`] — lets the process restart: a removed member without its data, another one with a copy of the leader's,
@@ -30,6 +31,7 @@ mod connection_limits;
 pub(crate) mod descriptors;
 mod failure;
 mod force_new_cluster;
+mod memory_limit;
 mod observers;
 mod pending_open;
 mod place_record;
@@ -150,10 +152,9 @@ fn run(
     opening: &Arc<Opening>,
     stop_signal: &StopSignal,
 ) -> Result<StopReason, Failure> {
-    let limit = quorate_runtime::memory_plan::Limit::find(config.memory_limit.map(|limit| limit.0));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("serve")
-        .on_thread_park(move || reclaim_memory::when_idle(limit))
+        .on_thread_park(reclaim_memory::when_idle)
         // Only workers call this; the threads of the blocking pool may read.
         .on_thread_unpark(quorate_store::forbid_file_reads)
         .enable_all()

@@ -81,6 +81,10 @@ impl Tenants {
             kept: Mutex::default(),
         }
     }
+
+    pub fn resize(&self, plan: &Plan) {
+        self.watchers.resize(plan);
+    }
 }
 
 impl Member {

@@ -89,7 +89,7 @@ impl Applier {
             applied,
             membership,
         } = restored;
-        let background = root.options.background_compaction && root.on_work.is_none();
+        let background = root.options.load().background_compaction && root.on_work.is_none();
         let writer = Arc::new(Mutex::new(Writer {
             root,
             shared,
@@ -460,6 +460,8 @@ impl Writer {
         self.shared.backend.set_synced_log(*synced_log);
         self.root.current.store(self.shared.clone());
         drop(synced_log);
+        // The options may have changed since the snapshot was loaded.
+        self.shared.resize(&self.root.options.load());
         self.shared.compaction.restart(wanted);
         old.backend.retire();
         if planted!(InstallWithoutResync) {

@@ -208,6 +208,7 @@ impl Backend {
             control: Mutex::new(Control {
                 applied,
                 applied_before,
+                pending_bytes_max: options.pending_bytes_max,
                 ..Control::default()
             }),
             work: Condvar::new(),

@@ -2,6 +2,7 @@
 //! the log and sent to the peers. Each command has its own revision and its own reply.
 
 mod class;
+mod large_reply;
 mod level;
 mod principal;
 mod quick;
@@ -10,6 +11,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 pub use self::class::{Effect, Op};
+pub(crate) use self::large_reply::DeferredRead;
+pub use self::large_reply::LargeReply;
 pub(crate) use self::level::{AUTH_KNOWN, FOUNDERS_KNOWN, LIMITS_KNOWN, V2_KNOWN};
 pub use self::level::{CURRENT_LEVEL, FIRST_LEVEL, MIN_LEVEL, level_of};
 pub use self::principal::Principal;
@@ -41,6 +44,8 @@ pub enum Reply {
     Put(pb::PutResponse),
     DeleteRange(pb::DeleteRangeResponse),
     Txn(pb::TxnResponse),
+    /// In place of the three above; see [`crate::Options::whole_response_bytes`].
+    Large(Arc<LargeReply>),
     /// The compaction is in effect; its versions are removed in the background.
     Compact,
     LeaseGrant {

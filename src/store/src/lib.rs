@@ -55,9 +55,9 @@ pub use state::receive_snapshot::{Incoming, Received};
 #[cfg(any(test, feature = "testing"))]
 pub use stepper::Stepper;
 pub use store::{
-    Contents, DetachedPiece, FEED_PART_BYTES, Feed, FeedSink, FeedStart, Forecast, Image, MemoryDemand, Needs,
-    PartialRange, Piece, RangeResult, ReadPace, Reservation, ReservedMemory, RestoredLease, Restorer, Selection, Store,
-    StoredVersion, SystemTables, TxnResult, VIEW_BYTES_MAX,
+    Contents, DetachedPiece, EventsPiece, FEED_PART_BYTES, Feed, FeedSink, FeedStart, Forecast, Image, MemoryDemand,
+    Needs, PartialRange, Piece, RangeResult, ReadPace, Reservation, RestoredLease, Restorer, Selection, Store,
+    StoredVersion, SystemTables, TxnResult, VIEW_BYTES_MAX, WatchMessage,
 };
 pub use tables::batch_dedup::Origin;
 pub use tables::leases::LeaseInfo;

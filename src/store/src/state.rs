@@ -40,6 +40,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use quorate_room::Ceiling;
 use quorate_types::proto::quorate::Ancestry;
 use quorate_types::proto::quorate::peer::{AppliedEpochs, NewestBatch};
 
@@ -65,6 +66,8 @@ pub struct Options {
     pub value_cache_bytes: usize,
     /// Memory that one sorted range may use. Default 64 MiB.
     pub range_bytes_max: usize,
+    /// The response to a write with more bytes of pairs is a [`crate::command::LargeReply`]. Default: no limit.
+    pub whole_response_bytes: usize,
     /// Memory for the events of the v2 API. Default: no limit.
     pub v2_history_bytes: usize,
     /// Memory for [`crate::Footprint::total`]. The store loads and applies more than that, so its owner has to refuse
@@ -90,6 +93,7 @@ impl Default for Options {
             backend: backend::Options::default(),
             value_cache_bytes: 64 << 20,
             range_bytes_max: 64 << 20,
+            whole_response_bytes: usize::MAX,
             v2_history_bytes: usize::MAX,
             state_bytes: usize::MAX,
             background_compaction: true,
@@ -137,13 +141,22 @@ pub(crate) struct Shared {
     pub reloaded_parts: AtomicU64,
     /// The compacting thread and its waiters. They stay the same when a snapshot replaces the file.
     pub compaction: Arc<Compaction>,
-    pub range_bytes_max: usize,
+    pub range_bytes_max: Ceiling,
+    pub whole_response_bytes: usize,
     pub installed: Option<Applied>,
     revision: AtomicI64,
     applied_index: AtomicU64,
 }
 
 impl Shared {
+    /// See [`crate::Store::resize`].
+    pub fn resize(&self, options: &Options) {
+        self.values.resize(options.value_cache_bytes);
+        self.range_bytes_max.set(options.range_bytes_max);
+        self.backend.limit_pending(options.backend.pending_bytes_max);
+        self.v2.write().limit_history(options.v2_history_bytes);
+    }
+
     /// The users and roles by which this member authorizes requests, of v3 and v2.
     pub fn users(&self) -> (u64, u64) {
         (self.auth.load(Ordering::Acquire), self.v2_users.load(Ordering::Acquire))
@@ -232,7 +245,8 @@ pub(crate) fn track_quotas(limits: &InForce, index: &mut Index, v2: &mut Tree) {
 pub(crate) struct Root {
     pub current: ArcSwap<Shared>,
     pub location: Arc<dyn Location>,
-    pub options: Options,
+    /// See [`crate::Store::resize`].
+    pub options: ArcSwap<Options>,
     /// Set for a store without threads, which calls this when it has work.
     pub on_work: Option<OnWork>,
     pub new_file: NewFileState,

@@ -7,6 +7,8 @@ mod defragment;
 mod feed;
 mod forecast;
 mod history;
+mod large_reply;
+mod large_transaction;
 mod limits;
 mod memory_demand;
 mod memory_reservation;
@@ -34,7 +36,7 @@ use crate::command::Principal;
 use crate::error::Error;
 use crate::state::hash_kv::HashKv;
 use crate::state::receive_snapshot::Incoming;
-use crate::state::{Root, Shared};
+use crate::state::{Options, Root, Shared};
 use crate::tables::auth::Auth;
 use crate::tables::auth::permissions::{Permissions, Reader};
 use crate::tables::batch_dedup::Origin;
@@ -45,8 +47,9 @@ use crate::tables::v2::Tree;
 pub use self::contents::{Contents, StoredVersion};
 pub use self::feed::{FEED_PART_BYTES, Feed, FeedSink, FeedStart};
 pub use self::forecast::{Forecast, Needs};
+pub use self::large_transaction::{EventsPiece, WatchMessage};
 pub use self::memory_demand::MemoryDemand;
-pub use self::memory_reservation::{Reservation, ReservedMemory};
+pub use self::memory_reservation::Reservation;
 pub use self::range_piece::{DetachedPiece, Piece};
 pub use self::range_result::RangeResult;
 pub use self::read::{PartialRange, ReadPace, Selection, TxnResult, VIEW_BYTES_MAX};
@@ -414,6 +417,14 @@ impl Store {
     /// defragmentation is running, this fails and signals the defragmentation to abort, so a later call succeeds.
     pub fn receive(&self) -> Result<Incoming, Error> {
         Incoming::begin(&self.root)
+    }
+
+    /// Changes the sizes of the memory in the options. The cache of the file's pages keeps its size. Waits for apply.
+    pub fn resize(&self, change: impl FnOnce(&mut Options)) {
+        let mut options = Options::clone(&self.root.options.load());
+        change(&mut options);
+        self.root.options.store(Arc::new(options.clone()));
+        self.shared().resize(&options);
     }
 
     /// Memory used by the index and by the value cache.

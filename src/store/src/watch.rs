@@ -42,6 +42,7 @@ mod payload;
 mod prev_reader;
 mod report;
 mod response;
+mod sizes;
 mod slots;
 mod stream;
 
@@ -50,6 +51,7 @@ mod tests;
 
 pub use history::{History, HistoryError, Peeked, Replay};
 pub use hub::{Hub, Stats, Stepper};
+pub(crate) use payload::EVENTS_FIELD;
 pub use report::Client;
 pub use response::{Header, Response, Segments};
 pub use stream::WatchStream;
@@ -62,9 +64,6 @@ pub trait Observer: Send + Sync + 'static {
     /// History could not be read; this is not called for a compacted revision. The affected watchers miss nothing,
     /// because the hub retries, but they get no events until a read succeeds.
     fn history_failed(&self, error: &HistoryError);
-
-    /// A watcher was ended because of [`Options::transaction_bytes_max`].
-    fn transaction_too_large(&self, _revision: i64, _bytes: usize) {}
 }
 
 impl Observer for () {
@@ -94,9 +93,8 @@ pub struct Options {
     pub response_bytes: usize,
     /// The size of one read of history for many key ranges. With less, each of their watchers gets its events one by one.
     pub sweep_bytes: usize,
-    /// Memory that the events of one transaction may take with their previous pairs. They share a response, and a short
-    /// deletion may have any amount of them. A watcher that needs more ends as if that revision were compacted, because
-    /// clients then list the keys again. After another error they would resume before it.
+    /// Memory that the events of one transaction may take with their previous pairs. Beyond it, their response
+    /// [defers](Response::defers_prevs) those pairs.
     pub transaction_bytes_max: usize,
     /// A response of this encoded size is split if its watcher allows it. The default is etcd's request limit + 512
     /// KiB.

@@ -4,7 +4,7 @@
 use prost::Message;
 use quorate_kit::raw::{Raw, Windows, frame};
 use quorate_kit::rpc::LIMIT;
-use quorate_kit::{Rpc, requires};
+use quorate_kit::{Cluster, Rpc, requires};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{self as pb};
@@ -14,14 +14,14 @@ use tonic::Code;
 use super::Limited;
 use crate::support::{self, DELETE, PUT, RANGE, TXN, TestNode, WATCH, get, prefix, put_at};
 
-fn start(limited: &Limited) -> TestNode {
+pub(super) fn start(limited: &Limited) -> TestNode {
     support::start_with(|mut config| {
         limited.hold(&mut config);
         config
     })
 }
 
-fn delete_prefix(key: &str) -> pb::DeleteRangeRequest {
+pub(super) fn delete_prefix(key: &str) -> pb::DeleteRangeRequest {
     let range = prefix(key);
     pb::DeleteRangeRequest {
         key: range.key,
@@ -174,4 +174,30 @@ async fn clients_that_do_not_read_a_large_value_fail_no_other_get() {
         stalled.push((raw, stream, response.await.unwrap()));
     }
     assert_eq!(get(&rpc, "large").await.unwrap().kvs.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_refuses_to_keep_more_values_than_a_smaller_peer_can_load() {
+    let mut cluster = Cluster::of(&support::binary()).members(2).prepare();
+    for (member, limit) in ["1Gi", "64Mi"].into_iter().enumerate() {
+        cluster[member].config.extra.push(format!("--memory-limit={limit}"));
+    }
+    cluster.start_all();
+    let rpc = cluster[0].rpc();
+    let keep = |number| pb::RequestOp {
+        request: Some(Request::RequestPut(pb::PutRequest {
+            ignore_value: true,
+            ..pb::PutRequest::new(format!("a/{number}"), "", 0)
+        })),
+    };
+    let keep_first = |keys| pb::TxnRequest {
+        success: (0..keys).map(keep).collect(),
+        ..Default::default()
+    };
+    for number in 0..17 {
+        put_at(&rpc, format!("a/{number}"), vec![0; 1_000_000]).await;
+    }
+    let refusal = rpc.unary::<pb::TxnResponse>(TXN, &keep_first(17)).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    rpc.unary::<pb::TxnResponse>(TXN, &keep_first(16)).await.unwrap();
 }

@@ -12,16 +12,21 @@ impl MemoryGroup {
     /// Creates a group with a limit of `bytes`, or returns why that is not possible here.
     pub fn with_limit(bytes: u64) -> Result<Self, String> {
         let group = ControlGroup::new("memory")?;
-        let limit = match group.version {
-            Version::One => "memory.limit_in_bytes",
-            Version::Two => "memory.max",
-        };
-        group.write(limit, bytes)?;
         if group.version == Version::Two {
             // Ignore an error, because the file is missing if the kernel has no swap accounting.
             let _ = group.write("memory.swap.max", 0);
         }
-        Ok(Self(group))
+        let group = Self(group);
+        group.set_limit(bytes)?;
+        Ok(group)
+    }
+
+    pub fn set_limit(&self, bytes: u64) -> Result<(), String> {
+        let file = match self.0.version {
+            Version::One => "memory.limit_in_bytes",
+            Version::Two => "memory.max",
+        };
+        self.0.write(file, bytes)
     }
 
     /// A command that starts a program inside the group, for [`crate::Config::wrapper`].

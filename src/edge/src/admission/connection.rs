@@ -16,7 +16,6 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::overhead::Priority;
-use super::waiting_budget::Permit;
 use super::{Admission, Cause, Charge, Refusal, is_due};
 
 /// Estimated memory of a connection without its requests: its task, and the buffers of the HTTP library.
@@ -183,7 +182,7 @@ impl Connection {
     }
 
     pub(crate) fn refusals(&self) -> &Refusals {
-        &self.admission.limits.refusals
+        &self.admission.refusal_log
     }
 
     pub(crate) fn touch(&self) {
@@ -274,7 +273,7 @@ impl Drop for Connection {
 /// Memory for a part of a response.
 pub struct ResponseMemory {
     connection: Arc<Connection>,
-    permit: Permit,
+    permit: Charge,
 }
 
 impl ResponseMemory {

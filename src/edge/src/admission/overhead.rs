@@ -3,14 +3,13 @@
 //! Charges are estimates, because libraries own the buffers. The share is also generous, because a member may have many
 //! clients and few keys. So once a good part of it is in use, the resident memory of the process limits it, too.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_room::{Account, Ceiling, Charge};
 use quorate_runtime::memory_plan::anonymous_bytes;
 
 use super::Limits;
-use super::refusing_budget::{Charge, Meter};
 
 /// How long a measurement of the resident memory is used.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
@@ -49,35 +48,45 @@ struct Sample {
 }
 
 pub(super) struct Overhead {
-    meter: Arc<Meter>,
-    process_bytes: u64,
+    account: Account,
+    pub process_bytes: Ceiling,
     measure: fn() -> Option<u64>,
     sample: Mutex<Option<Sample>>,
 }
 
 impl Overhead {
-    pub fn new(limits: &Limits) -> Self {
+    pub fn new() -> Self {
         Self {
-            meter: Meter::new(limits.overhead_bytes),
-            process_bytes: limits.process_bytes,
+            account: Account::new(0),
+            process_bytes: Ceiling::default(),
             measure: anonymous_bytes,
             sample: Mutex::default(),
         }
     }
 
+    pub fn resize(&self, limits: &Limits) {
+        self.account.set_limit(limits.overhead_bytes);
+        self.process_bytes
+            .set(usize::try_from(limits.process_bytes).unwrap_or(usize::MAX));
+    }
+
+    pub fn limit(&self) -> usize {
+        self.account.limit()
+    }
+
     pub fn used(&self) -> usize {
-        self.meter.used()
+        self.account.used()
     }
 
     pub fn force(&self, bytes: usize) -> Charge {
-        self.meter.force(bytes)
+        self.account.force(bytes)
     }
 
     /// `long_lived` returns the part of the charges that belongs to long-lived requests.
     pub fn try_charge(&self, bytes: usize, priority: Priority, long_lived: impl FnOnce() -> usize) -> Option<Charge> {
-        let charge = self.meter.force(bytes);
+        let charge = self.account.force(bytes);
         let used = self.used();
-        let limit = self.meter.limit;
+        let limit = self.limit();
         // Keys or the allocator may fill the process, and watches may fill the share. Neither locks all clients out.
         let is_guaranteed =
             used <= limit / 8 || priority >= Priority::Connection && used.saturating_sub(long_lived()) <= limit / 32;
@@ -87,7 +96,8 @@ impl Overhead {
 
     pub fn process_has_room(&self, bytes: usize, priority: Priority) -> bool {
         let bytes = bytes as u64;
-        let requested_max = self.process_bytes / SAMPLE_BYTES_DIVISOR;
+        let process_bytes = self.process_bytes.get() as u64;
+        let requested_max = process_bytes / SAMPLE_BYTES_DIVISOR;
         let mut sample = self.sample.lock();
         sample.take_if(|old| old.taken.elapsed() > SAMPLE_INTERVAL || old.requested_bytes + bytes > requested_max);
         let sample = sample.get_or_insert_with(|| Sample {
@@ -96,7 +106,7 @@ impl Overhead {
             requested_bytes: 0,
         });
         sample.requested_bytes += bytes;
-        sample.resident_bytes + bytes <= self.process_bytes / 100 * priority.ceilings().1
+        sample.resident_bytes + bytes <= process_bytes / 100 * priority.ceilings().1
     }
 }
 
@@ -117,8 +127,8 @@ mod tests {
     fn requests_that_arrive_within_one_interval_stop_at_the_ceiling() {
         const REQUEST_BYTES: usize = 16 << 10;
         let overhead = Overhead {
-            meter: Meter::new(usize::MAX),
-            process_bytes: 64 * MIB,
+            account: Account::new(usize::MAX),
+            process_bytes: Ceiling::new(64 << 20),
             measure: || Some(RESIDENT_BYTES.get()),
             sample: Mutex::default(),
         };

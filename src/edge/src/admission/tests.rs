@@ -12,13 +12,17 @@ const MIB: usize = 1 << 20;
 const CHUNK: [u8; 8192] = [0; 8192];
 
 fn small() -> Arc<Admission> {
-    Admission::new(Limits {
+    Admission::new(small_limits())
+}
+
+fn small_limits() -> Limits {
+    Limits {
         overhead_bytes: 40 * MIB,
         body_bytes: 4 * MIB,
         response_bytes: 4 * MIB,
         elements_max: 100,
         ..Limits::default()
-    })
+    }
 }
 
 async fn anonymous(admission: &Arc<Admission>) -> Ticket {
@@ -93,16 +97,17 @@ async fn an_upload_overtakes_hundreds_that_stall() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_gives_up_returns_everything() {
-    let queue = Queue::new(10);
-    let held = queue.acquire(10).await;
-    assert!(queue.acquire(1).now_or_never().is_none());
-    let mut granted_unseen = Box::pin(queue.acquire(5));
-    assert!(granted_unseen.as_mut().now_or_never().is_none());
-    drop(held);
-    assert_eq!(queue.used(), 5);
-    drop(granted_unseen);
-    assert_eq!((queue.used(), queue.has_waiters()), (0, false));
+async fn connections_follow_a_new_limit() {
+    let admission = small();
+    let resize = |overhead_bytes| {
+        admission.resize(&Limits {
+            overhead_bytes,
+            ..small_limits()
+        });
+        std::iter::from_fn(|| admission.connect().now_or_never()).collect::<Vec<_>>()
+    };
+    assert!((100..140).contains(&resize(4 * MIB).len()));
+    assert!(resize(80 * MIB).len() > 2000);
 }
 
 #[tokio::test(start_paused = true)]
@@ -149,7 +154,7 @@ async fn anonymous_callers_leave_room_for_users_and_watches_for_short_requests()
 async fn a_full_process_still_admits_some_clients() {
     let admission = Admission::new(Limits {
         process_bytes: 1,
-        ..small().limits.clone()
+        ..small_limits()
     });
     let open: Vec<_> = std::iter::from_fn(|| user(&admission).now_or_never()).collect();
     assert!((100..200).contains(&open.len()), "{}", open.len());

@@ -5,13 +5,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_runtime::refusals::Refusals;
 use quorate_types::{Error, Status};
 use tokio::time::Instant;
 
 use super::connection::{CONNECTION_BYTES, EVICTION_INTERVAL};
 use super::decoded_size::{self, ELEMENT_BYTES};
 use super::overhead::Priority;
-use super::{ANONYMOUS_BYTES_MAX, Admission, Budgets, Cause, Charge, Connection, Limits, Refusal};
+use super::{ANONYMOUS_BYTES_MAX, Admission, Budgets, Cause, Charge, Connection, Refusal};
 use crate::rpc::Method;
 
 /// Estimated memory of an open request without its headers and its body.
@@ -33,6 +34,7 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a response waits for memory.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const WRITE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The request is open until the last clone is dropped.
 #[derive(Clone)]
@@ -85,8 +87,24 @@ impl Ticket {
         &self.0.connection
     }
 
-    pub fn limits(&self) -> &Limits {
-        &self.admission().limits
+    /// See [`super::Limits::elements_max`].
+    pub fn elements_max(&self) -> usize {
+        self.admission().elements_max.get()
+    }
+
+    /// See [`super::Limits::body_bytes`].
+    pub fn body_bytes_max(&self) -> usize {
+        2 * self.admission().authenticated.arrived.limit()
+    }
+
+    /// See [`super::Limits::process_bytes`].
+    pub fn process_bytes(&self) -> usize {
+        self.admission().overhead.process_bytes.get()
+    }
+
+    /// Where the listeners record what they refuse.
+    pub fn refusals(&self) -> &Refusals {
+        self.0.connection.refusals()
     }
 
     /// Records the result of the authentication. `Ok` also means that no login is needed. After an error the caller
@@ -138,12 +156,16 @@ impl Ticket {
         charge(self.admission(), self.0.is_first, bytes)
     }
 
-    /// Charges memory for producing a long response. The request has had its effect by now, so this waits until stalled
-    /// clients can be evicted, before it refuses.
-    pub async fn charge_response(&self, bytes: usize) -> Result<Charge, Refusal> {
+    /// Charges memory for producing a long response. It waits until stalled clients can be evicted, before it refuses.
+    pub async fn charge_response(&self, method: Method, bytes: usize) -> Result<Charge, Status> {
         let charged = self.admission().charge_when_free(bytes, Priority::Connection);
+        if matches!(method, Method::KvPut | Method::KvDeleteRange | Method::KvTxn) {
+            // A refusal would tell the client that its write has had no effect.
+            let charged = tokio::time::timeout(WRITE_RESPONSE_TIMEOUT, charged).await;
+            return charged.map_err(|_| Error::Timeout.into());
+        }
         let charged = tokio::time::timeout(RESPONSE_TIMEOUT, charged).await;
-        charged.map_err(|_| self.admission().refuse(Cause::Requests))
+        charged.map_err(|_| self.admission().refuse(Cause::Requests).into())
     }
 
     /// Charges the memory that a protobuf message will take when it is decoded.
@@ -154,7 +176,7 @@ impl Ticket {
         if message.len() <= TINY_BYTES {
             return Ok(None);
         }
-        let elements = decoded_size::count_elements(method, message, self.limits().elements_max);
+        let elements = decoded_size::count_elements(method, message, self.elements_max());
         let elements = elements.ok_or(match method {
             Method::KvTxn => Error::TooManyOps,
             _ => Error::RequestTooLarge,

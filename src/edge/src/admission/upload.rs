@@ -14,7 +14,6 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use super::ticket::LongLived;
-use super::waiting_budget::Permit;
 use super::{ANONYMOUS_BYTES_MAX, Cause, Charge, Refusal, Ticket};
 
 /// Bodies up to this length count as overhead of their request, so they never wait behind large ones.
@@ -51,7 +50,7 @@ impl Received {
 struct Memory {
     bytes: usize,
     charges: Vec<Charge>,
-    permit: Option<Permit>,
+    permit: Option<Charge>,
     long_lived: Option<LongLived>,
 }
 
@@ -76,7 +75,7 @@ impl Upload {
             buffer: Vec::new(),
             limit,
             memory: Memory::default(),
-            deadline: now + ticket.limits().body_deadline,
+            deadline: now + ticket.admission().body_deadline,
             next_check: now + CHECK_INTERVAL,
             checked_bytes: 0,
             slow_checks: 0,
@@ -130,8 +129,8 @@ impl Upload {
         self.checked_bytes = self.buffer.len();
         self.next_check = now + CHECK_INTERVAL;
         let queue = &self.ticket.budgets().queue;
-        let is_in_the_way =
-            self.memory.bytes > SMALL_BYTES && queue.has_waiters() || self.ticket.admission().is_short_of_memory();
+        let is_in_the_way = self.memory.bytes > SMALL_BYTES && queue.account.has_waiters()
+            || self.ticket.admission().is_short_of_memory();
         if self.slow_checks >= SLOW_CHECKS_MAX && is_in_the_way {
             queue.report_stall();
             return Err(self.ticket.refuse(Cause::Stalled));
@@ -183,7 +182,7 @@ impl Upload {
         Ok(())
     }
 
-    async fn wait_for_memory(&self) -> Result<Permit, Refusal> {
+    async fn wait_for_memory(&self) -> Result<Charge, Refusal> {
         let ticket = &self.ticket;
         let queue = &self.ticket.budgets().queue;
         let mut acquire = pin!(queue.acquire(if ticket.is_anonymous() {

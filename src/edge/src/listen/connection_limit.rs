@@ -6,24 +6,29 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use quorate_room::{Account, Ceiling, Charge};
 
 use super::limits::{ListenLimits, network};
 
 #[derive(Debug)]
 pub(super) struct Slots {
-    all: Arc<Semaphore>,
-    per_address: usize,
+    all: Account,
+    per_address: Ceiling,
     addresses: Mutex<HashMap<IpAddr, usize>>,
 }
 
 impl Slots {
     pub(super) fn new(limits: &ListenLimits) -> Self {
         Self {
-            all: Arc::new(Semaphore::new(limits.connections_max.clamp(1, Semaphore::MAX_PERMITS))),
-            per_address: limits.connections_per_address.max(1),
+            all: Account::new(limits.connections_max),
+            per_address: Ceiling::new(limits.connections_per_address),
             addresses: Mutex::new(HashMap::new()),
         }
+    }
+
+    pub(super) fn resize(&self, limits: &ListenLimits) {
+        self.all.set_limit(limits.connections_max);
+        self.per_address.set(limits.connections_per_address);
     }
 
     /// Takes a slot for a connection from `address`, and waits while all are taken. Unix sockets have no address and
@@ -39,14 +44,13 @@ impl Slots {
         if let Some(address) = address.map(network) {
             let mut addresses = self.addresses.lock();
             let count = addresses.entry(address).or_insert(0);
-            if *count >= self.per_address {
+            if *count >= self.per_address.get().max(1) {
                 return None;
             }
             *count += 1;
             slot.address = Some(address);
         }
-        // The semaphore is never closed.
-        slot._of_all = Arc::clone(&self.all).acquire_owned().await.ok();
+        slot._of_all = Some(self.all.wait(1).await);
         Some(slot)
     }
 }
@@ -56,7 +60,7 @@ impl Slots {
 pub(super) struct Slot {
     owner: Arc<Slots>,
     address: Option<IpAddr>,
-    _of_all: Option<OwnedSemaphorePermit>,
+    _of_all: Option<Charge>,
 }
 
 impl Drop for Slot {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_types::Status;
 
 /// A future for the next piece of a [`ReplyBody`].
+pub type PrepareFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;
 pub type PieceFuture<'a> = Pin<Box<dyn Future<Output = Option<Result<Bytes, Status>>> + Send + 'a>>;
 
 /// The response to a unary call.
@@ -57,7 +58,7 @@ pub trait ReplyBody: Send {
         self.len() == 0
     }
 
-    /// The first bytes of the message, as far as they are ready.
+    /// The first bytes of the message, as far as they are ready. Or, for the audit log, all of it without its pairs.
     fn head(&self) -> &[u8] {
         &[]
     }
@@ -65,6 +66,12 @@ pub trait ReplyBody: Send {
     /// Bytes that it holds in memory until it is sent, roughly. They count as waiting for the client.
     fn held(&self) -> usize {
         0
+    }
+
+    /// What the next piece has to wait for, if that may be memory of other bodies. A caller that lets bodies take turns
+    /// awaits this outside of the turn, because those bodies free the memory in their turns.
+    fn prepare(&mut self) -> Option<PrepareFuture<'_>> {
+        None
     }
 
     /// The next piece, or `None` after the last one. Called only when the client has room for more. Pieces should have

@@ -19,6 +19,7 @@ use quorate_types::Status;
 
 pub use super::payload::Message;
 
+use super::ReplyBody;
 use super::slow_readers::Pace;
 
 /// The messages received from the client.
@@ -69,6 +70,14 @@ impl Outgoing {
         match &mut self.0 {
             Sink::Http2(sink) => sink.send_framed(segments, count).await,
             Sink::Memory(sink) => sink.send_framed(segments).await,
+        }
+    }
+
+    /// Sends one message that is produced while the client reads it. Fails if the client reads too slowly.
+    pub async fn send_body(&mut self, body: Box<dyn ReplyBody>) -> Result<(), Status> {
+        match &mut self.0 {
+            Sink::Http2(sink) => sink.send_body(body).await,
+            Sink::Memory(sink) => sink.send_body(body).await,
         }
     }
 

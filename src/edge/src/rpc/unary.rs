@@ -307,6 +307,9 @@ async fn send_piece(
     // calls can use it.
     std::future::poll_fn(|cx| poll_room(stream, cx, 1)).await?;
     stream.reserve_capacity(0);
+    if let Some(prepared) = body.prepare() {
+        prepared.await.map_err(|status| SendError::Body(status.code))?;
+    }
     let _producing = conn.bodies.acquire().await.map_err(|_| Abandoned)?;
     let piece = match body.next().await {
         // Refuse an empty piece: after it, `left == total` would still hold and the prefix would be sent twice.

@@ -28,6 +28,8 @@ pub struct Contacts {
     reached: Mutex<BTreeMap<u64, Weak<Boot>>>,
     /// The feature level in each peer's last hello or welcome.
     pub levels: Mutex<BTreeMap<u64, u32>>,
+    /// The last memory limit of each peer that has told one. It stays while the peer is down, which applies the log later.
+    pub memory_limits: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl Contacts {
@@ -40,6 +42,9 @@ impl Contacts {
     /// Records a peer's response. Returns for how long it has had the same reason.
     pub fn record(&self, peer: u64, state: Option<&MemberState>, refusal: Option<Refused>) -> Duration {
         let state = state.cloned().unwrap_or_default();
+        if state.memory_limit_bytes > 0 {
+            self.memory_limits.lock().insert(peer, state.memory_limit_bytes);
+        }
         let reason = |refusal: &Option<Refused>| refusal.as_ref().map(Refused::reason);
         let at = Instant::now();
         let mut responses = self.responses.lock();

@@ -100,6 +100,7 @@ impl Proposer {
             let OpenBatch {
                 buffer,
                 waiters,
+                kept_bytes: _,
                 queued_at,
                 grows_store,
                 level,

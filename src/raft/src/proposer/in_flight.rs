@@ -29,6 +29,11 @@ impl Waiter {
         (Self { sender, reservation }, receiver)
     }
 
+    /// See [`Reservation::kept_bytes`].
+    pub fn kept_bytes(&self) -> usize {
+        self.reservation.as_ref().map_or(0, Reservation::kept_bytes)
+    }
+
     pub fn complete(self, result: Result<Outcome, ProposeError>) {
         // First, so that the caller's next command finds the memory released.
         drop(self.reservation);

@@ -71,6 +71,8 @@ pub struct Queued {
 pub struct OpenBatch {
     pub buffer: BytesMut,
     pub waiters: Vec<Waiter>,
+    /// The stored values that its puts keep. They count towards its size, because each member loads them to apply it.
+    pub kept_bytes: usize,
     /// When its first command was queued.
     pub queued_at: Instant,
     /// True if one of the commands can make the store larger.
@@ -105,12 +107,14 @@ impl Queue {
 
     /// Begins a batch, unless the newest one takes more commands.
     pub fn open_batch(&mut self, now: Instant) {
-        let is_closed =
-            |open: &OpenBatch| Batch::commands_len(&open.buffer) >= BATCH_BYTES || now - open.queued_at > BATCH_AGE_MAX;
+        let is_closed = |open: &OpenBatch| {
+            Batch::commands_len(&open.buffer) + open.kept_bytes >= BATCH_BYTES || now - open.queued_at > BATCH_AGE_MAX
+        };
         if self.batches.back().is_none_or(is_closed) {
             self.batches.push_back(OpenBatch {
                 buffer: Batch::buffer((self.last + self.last / 4).clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
                 waiters: Vec::new(),
+                kept_bytes: 0,
                 queued_at: now,
                 grows_store: false,
                 level: FIRST_LEVEL,
@@ -131,6 +135,7 @@ impl Queue {
         let open = &mut self.batches[newest];
         let len_before = open.buffer.len();
         command::encode_of(principal, &mut open.buffer, command);
+        open.kept_bytes += waiter.kept_bytes();
         open.waiters.push(waiter);
         open.grows_store |= grows_store;
         open.level = open.level.max(level_of(command));

@@ -63,9 +63,8 @@ fn the_shares_leave_room_for_the_rest() {
             requests,
             responses,
             events,
-            transaction_events: _,
             large_events: _,
-            loaded_values: _,
+            kept_values: _,
             read_ahead,
             readers,
             connections,
@@ -85,4 +84,12 @@ fn the_shares_leave_room_for_the_rest() {
             "etcd lives with {connections} at {mib} MiB"
         );
     }
+}
+
+#[test]
+fn a_page_cache_that_cannot_shrink_takes_from_the_state() {
+    let plan = |mib: u64| Plan::new(Limit::find(Some(mib << 20)));
+    assert_eq!(plan(1024).resized(plan(64).limit).state, plan(64).state);
+    assert_eq!(plan(64).resized(plan(8192).limit).state, plan(8192).state);
+    assert_eq!(plan(8192).resized(plan(256).limit).state, plan(256).state - (28 << 20));
 }

@@ -215,7 +215,7 @@ impl Service {
         if !self.writes.lock().admits(address) {
             let text = "too many writes from this address; try again in a minute";
             let subject = address.map(|address| address.to_string()).unwrap_or_default();
-            ticket.limits().refusals.record(Limit::DiscoveryRate, &subject, text);
+            ticket.refusals().record(Limit::DiscoveryRate, &subject, text);
             return Err(plain_error(StatusCode::TOO_MANY_REQUESTS, text));
         }
         Ok(())

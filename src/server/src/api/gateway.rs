@@ -281,7 +281,7 @@ impl Gateway {
             record.iter().for_each(|record| record.end_call(None));
             return Ok(json(text));
         }
-        let held = call.ticket.charge_response(HELD_BYTES).await?;
+        let held = call.ticket.charge_response(call.method, HELD_BYTES).await?;
         let mut pace = self.0.rpc.pace();
         let produced = StreamedBody::spawn(async move |feed| {
             let _held = held;

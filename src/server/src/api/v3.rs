@@ -4,6 +4,7 @@
 mod auth;
 mod chunked_response;
 mod cluster;
+mod deferred_piece;
 mod downgrade;
 mod election;
 mod health;
@@ -23,6 +24,7 @@ mod require_leader;
 mod snapshot;
 mod wait_queue;
 mod watch;
+mod write_response;
 
 use super::ops::node_state::State;
 use crate::access;

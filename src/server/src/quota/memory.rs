@@ -3,13 +3,13 @@
 //! Apply can't refuse it, because members have different limits. A committed entry that exceeds the limit would kill
 //! the member at every start. No alarm is raised, so writes succeed again as soon as there is room.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_runtime::memory_plan::Plan;
+use quorate_room::{Account, Ceiling};
+use quorate_runtime::memory_plan::{self, Plan};
 use quorate_runtime::metrics::{Kind, Page, labels};
 use quorate_store::command::Command;
-use quorate_store::{MemoryDemand, Reservation, ReservedMemory, Store};
+use quorate_store::{MemoryDemand, Reservation, Store};
 use quorate_types::refusal::{Limit, Refusal};
 use quorate_types::{Code, Error, Status};
 
@@ -20,11 +20,13 @@ const ROUGH_BYTES: usize = 8 << 10;
 const SMALL_DELETION_BYTES: usize = 2 << 20;
 
 pub struct MemoryQuota {
-    state_bytes: usize,
-    v2_bytes: usize,
-    /// See [`Plan::loaded_values`].
-    loaded_bytes: usize,
-    reserved: Arc<ReservedMemory>,
+    /// What the commands that are admitted and not applied will add to the state. Its limit is the quota.
+    growth: Account,
+    /// What they need to delete keys. It has no limit of its own.
+    deletion: Account,
+    v2_bytes: Ceiling,
+    /// See [`Plan::kept_values`].
+    kept_bytes: Ceiling,
     refusals: AtomicU64,
 }
 
@@ -34,36 +36,43 @@ pub enum Full {
     State,
     V2Keys,
     Deletion,
-    LoadedValues,
+    /// With the limit.
+    KeptValues(usize),
 }
 
 impl MemoryQuota {
     pub fn new(plan: &Plan) -> Self {
         Self {
-            state_bytes: plan.state,
-            v2_bytes: plan.v2_keys,
-            loaded_bytes: plan.loaded_values,
-            reserved: Arc::default(),
+            growth: Account::new(plan.state),
+            deletion: Account::new(usize::MAX),
+            v2_bytes: Ceiling::new(plan.v2_keys),
+            kept_bytes: Ceiling::new(plan.kept_values),
             refusals: AtomicU64::new(0),
         }
     }
 
+    pub fn resize(&self, plan: &Plan) {
+        self.growth.set_limit(plan.state);
+        self.v2_bytes.set(plan.v2_keys);
+        self.kept_bytes.set(plan.kept_values);
+    }
+
     pub fn state_bytes(&self) -> usize {
-        self.state_bytes
+        self.growth.limit()
     }
 
     pub fn v2_bytes(&self) -> usize {
-        self.v2_bytes
+        self.v2_bytes.get()
     }
 
     /// Memory for the changes that one change stream has yet to send.
     pub fn journal_bytes(&self) -> usize {
-        (self.state_bytes / 8).clamp(4 << 20, 64 << 20)
+        (self.state_bytes() / 8).clamp(4 << 20, 64 << 20)
     }
 
     pub fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation, Full> {
         let rough = store.demand_max(command);
-        if rough.loaded == 0
+        if rough.kept == 0
             && rough.growth + rough.deletion <= ROUGH_BYTES
             && let Ok(reservation) = self.take(store, command, rough)
         {
@@ -73,17 +82,19 @@ impl MemoryQuota {
     }
 
     fn take(&self, store: &Store, command: &Command, demand: MemoryDemand) -> Result<Reservation, Full> {
-        if demand.loaded > self.loaded_bytes {
-            return Err(Full::LoadedValues);
+        if demand.kept > self.kept_bytes.get() {
+            return Err(Full::KeptValues(self.kept_bytes.get()));
         }
         // In this order, a command that is applied meanwhile may count twice, but is never missed.
-        let (reservation, reserved) = self.reserved.reserve(demand);
-        let growing = reserved.growth;
-        let deleting = reserved.deletion;
+        let charge = |account: &Account, bytes| (bytes > 0).then(|| account.force(bytes));
+        let growth = charge(&self.growth, demand.growth);
+        let deletion = charge(&self.deletion, demand.deletion);
+        let growing = self.growth.used();
+        let deleting = self.deletion.used();
         let used = store.footprint();
         let total = used.total() + growing;
         let is_v2 = matches!(command, Command::V2Write(_));
-        if demand.growth > 0 && (total > self.state_bytes || is_v2 && used.v2_keys + growing > self.v2_bytes) {
+        if demand.growth > 0 && (total > self.state_bytes() || is_v2 && used.v2_keys + growing > self.v2_bytes()) {
             return Err(if is_v2 { Full::V2Keys } else { Full::State });
         }
         // Tombstones grow the index until a compaction removes them.
@@ -93,7 +104,16 @@ impl MemoryQuota {
         {
             return Err(Full::Deletion);
         }
-        Ok(reservation)
+        Ok(Reservation::new(growth, deletion, demand.kept))
+    }
+
+    /// Every member loads the values that a command keeps, and none can refuse that.
+    pub fn check_kept(kept_bytes: usize, peer_memory_bytes: Option<u64>) -> Result<(), Full> {
+        let plan = |bytes| Plan::new(memory_plan::Limit::lower_of(Some(bytes), None));
+        match peer_memory_bytes.map(|bytes| plan(bytes).kept_values) {
+            Some(limit) if kept_bytes > limit => Err(Full::KeptValues(limit)),
+            _ => Ok(()),
+        }
     }
 
     pub fn refuse(&self, store: &Store, full: Full) -> Status {
@@ -108,9 +128,9 @@ impl MemoryQuota {
                      member's memory limit",
                     Error::V2NoSpace,
                     used.v2_keys,
-                    self.v2_bytes,
+                    self.v2_bytes(),
                     used.total(),
-                    self.state_bytes,
+                    self.state_bytes(),
                 )
                 .into(),
                 ..Error::V2NoSpace.into()
@@ -120,28 +140,27 @@ impl MemoryQuota {
                 "etcdserver: not enough memory to delete these keys at once; delete smaller ranges and \
                  compact between them, or raise the member's memory limit",
             ),
-            Full::LoadedValues => Status::new(
+            Full::KeptValues(limit) => Status::new(
                 Code::ResourceExhausted,
                 format!(
-                    "etcdserver: prev_kv or ignore_value needs more than {} bytes of stored values; change fewer \
-                     keys at once, or raise the member's memory limit",
-                    self.loaded_bytes
+                    "etcdserver: ignore_value needs more than {limit} bytes of stored values; change fewer \
+                     keys at once, or raise the lowest memory limit among the members"
                 ),
             ),
         };
         // Deleting keys would not help this request.
-        if matches!(full, Full::LoadedValues) {
+        if matches!(full, Full::KeptValues(_)) {
             return status.because_of(Limit::ResponseSize);
         }
         let cause = format!(
             "the state takes {} of {} bytes: index {}, leases {}, users {}, v2 keys {} of {}",
             used.total(),
-            self.state_bytes,
+            self.state_bytes(),
             used.index,
             used.leases,
             used.auth,
             used.v2_keys,
-            self.v2_bytes,
+            self.v2_bytes(),
         );
         status.because_of(Refusal {
             cause: Some(cause),
@@ -172,7 +191,7 @@ impl MemoryQuota {
         gauges(
             "quorate_state_memory_quota_bytes",
             "Memory that the stored state may take.",
-            &[("total", self.state_bytes), ("v2_keys", self.v2_bytes)],
+            &[("total", self.state_bytes()), ("v2_keys", self.v2_bytes())],
         );
         page.single(
             "quorate_state_memory_refusals_total",

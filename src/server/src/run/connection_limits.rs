@@ -40,21 +40,27 @@ pub(super) fn rpc_limits(config: &Config, plan: &Plan) -> rpc::Limits {
 
 pub(super) fn listen_limits(config: &Config, plan: &Plan, refusals: &Arc<Refusals>) -> anyhow::Result<ListenLimits> {
     let pauses = Detector::start(config.request_timeout()).context("start the pause detector")?;
+    let mut limits = sized_limits(config, plan);
+    limits.admission.refusals = refusals.clone();
+    limits.pauses = Some(pauses);
+    Ok(limits)
+}
+
+/// The limits that follow from the memory and the descriptors.
+pub(super) fn sized_limits(config: &Config, plan: &Plan) -> ListenLimits {
     let descriptors = descriptors::limit().saturating_sub(descriptors::RESERVED);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
     let mut admission = admission::Limits::of(plan);
-    admission.refusals = refusals.clone();
     // A transaction without nesting may always have `--max-txn-ops` in each of its three lists.
     admission.elements_max = admission.elements_max.max(config.max_txn_ops.saturating_mul(3));
     let connections_max = descriptors.min(admission.connections_max().saturating_add(CONNECTIONS_RESERVED));
-    Ok(ListenLimits {
+    ListenLimits {
         connections_max,
         // One address may use three quarters of the descriptors. If memory allows fewer connections than that, one
         // address may use all but `CONNECTIONS_RESERVED`, because all clients may come through one proxy.
         connections_per_address: (descriptors - descriptors / 4)
             .min(connections_max.saturating_sub(CONNECTIONS_RESERVED)),
         admission,
-        pauses: Some(pauses),
         ..Default::default()
-    })
+    }
 }

@@ -5,6 +5,7 @@
 
 use quorate_runtime::memory_plan::{Limit, anonymous_bytes};
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Least time between two checks of one thread.
@@ -12,23 +13,25 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 const SMALL_LIMIT_BYTES: u64 = 256 << 20;
 
-/// A busy thread returns the memory that others have freed only after 10,000 slow allocations. Under a fast fill that adds
-/// 14 MiB, which a small member can't spare.
-pub(super) fn more_often_if_small(limit: Limit) {
-    if limit.bytes <= SMALL_LIMIT_BYTES {
-        mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, 1000);
-    }
+static LIMIT_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
+
+pub(super) fn set_limit(limit: Limit) {
+    LIMIT_BYTES.store(limit.bytes, Relaxed);
+    // By default, a busy thread returns the memory that others have freed only after 10,000 slow allocations. Under a
+    // fast fill that adds 14 MiB, which a small member can't spare.
+    let allocations = if limit.bytes <= SMALL_LIMIT_BYTES { 1000 } else { 10_000 };
+    mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, allocations);
 }
 
 /// A serving thread calls this when it has run out of work.
-pub(super) fn when_idle(limit: Limit) {
+pub(super) fn when_idle() {
     thread_local! {
         static CHECKED: Cell<Instant> = Cell::new(Instant::now());
     }
     if CHECKED.get().elapsed() < INTERVAL {
         return;
     }
-    if anonymous_bytes().is_some_and(|resident| resident > limit.bytes / 2) {
+    if anonymous_bytes().is_some_and(|resident| resident > LIMIT_BYTES.load(Relaxed) / 2) {
         // Otherwise mimalloc returns what other threads have freed only after thousands of further allocations.
         mimalloc::collect(true);
     }

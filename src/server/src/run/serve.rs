@@ -2,7 +2,7 @@
 
 use super::start_frontend::Frontend;
 use super::stop_signals::{Events, StopReason};
-use super::{place_record, stop_wait, systemd, watch_hub};
+use super::{memory_limit, place_record, stop_wait, systemd, watch_hub};
 use crate::integrity::{periodic_check, quarantine};
 use crate::member::Member;
 use crate::{access, auto_compaction, defragment, quota};
@@ -58,7 +58,11 @@ pub(super) async fn serve(
     let restart = move || reporter.report(StopReason::Restart);
     tasks.spawn(quarantine::run(member.clone(), config.data_dir.clone(), copy, restart));
 
-    match events.next().await {
+    let ended = tokio::select! {
+        ended = events.next() => ended,
+        never = memory_limit::follow(member, config, frontend) => match never {},
+    };
+    match ended {
         StopReason::Signal(SIGTERM) => tokio::select! {
             () = stop_wait::wait(member, config.stop_wait) => StopReason::Signal(SIGTERM),
             ended = events.next() => ended,

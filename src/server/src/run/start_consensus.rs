@@ -4,7 +4,7 @@ use super::connection_limits::message_bytes_max;
 use super::failure::Failure;
 use super::observers::Observers;
 use super::stop_signals::{Reporter, StopReason};
-use super::{force_new_cluster, place_record, start_handshake, watch_hub};
+use super::{force_new_cluster, memory_limit, place_record, start_handshake, watch_hub};
 use crate::access::authentication::Users;
 use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
@@ -29,7 +29,6 @@ use quorate_raft::log_store::vote_for_self;
 use quorate_raft::node::RaftRuntime;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::exits::PeerExits;
-use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::tls::Certificates;
 use quorate_store::apply::Operations;
@@ -115,6 +114,7 @@ impl Starting {
         }
         let arrival = place_record::file(config).arrival().map_err(anyhow::Error::from)?;
         let handshake = start_handshake::start(config, prepared, arrival, &store, &wal, self.reporter.clone());
+        memory_limit::tell_peers(&handshake, &self.plan);
         let options = self.raft_options(prepared, &store, &handshake);
         let node = Node::start(self.threads, options, wal, store.clone(), applier)
             .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
@@ -168,14 +168,8 @@ impl Starting {
         if let Some(interval) = config.backend_batch_interval {
             store.backend.commit_interval = interval;
         }
-        store.backend.cache_bytes = plan.pages;
-        store.backend.warm_bytes = plan.warm as u64;
-        store.backend.commit_bytes = plan.commit;
-        store.backend.pending_bytes_max = plan.pending;
-        store.state_bytes = plan.state;
-        store.v2_history_bytes = plan.v2_history;
-        store.value_cache_bytes = plan.values;
-        store.range_bytes_max = store.range_bytes_max.min(plan.responses);
+        store.whole_response_bytes = quorate_store::VIEW_BYTES_MAX;
+        memory_limit::size_store(&mut store, plan);
         let mut log = quorate_wal::Options::new(data_dir.wal());
         log.cache_bytes = plan.log;
         log.observer = observers.disk.clone();
@@ -266,10 +260,8 @@ impl Starting {
             priority: config.leader_priority,
             clock: Arc::new(Monotonic::default()),
             clocks,
-            // Up to twice the budget of pending writes, because callers that give up return their share while their
-            // commands are still queued.
-            queued_bytes: QUEUED_BYTES.min(self.plan.writes * 2),
-            unsynced_bytes: self.plan.pending / 2,
+            queued_bytes: memory_limit::queued_bytes(&self.plan),
+            unsynced_bytes: memory_limit::unsynced_bytes(&self.plan),
             apply_window: quorate_raft::node::APPLY_WINDOW,
             read_bytes: self.plan.entries,
         }

@@ -2,11 +2,11 @@
 //! comes first so that a bad certificate or a taken port leaves no files behind.
 
 use super::connection_limits::{listen_limits, rpc_limits};
-use super::descriptors;
 use super::observers::Observers;
 use super::ports::{self, Ports};
 use super::start_consensus::Starting;
 use super::stop_signals::Reporter;
+use super::{descriptors, memory_limit};
 use crate::access::authentication::Users;
 use crate::api::gateway::Gateway;
 use crate::api::ops::Ops;
@@ -26,13 +26,13 @@ use quorate_edge::rpc::Rpc;
 use quorate_edge::stop::Signal;
 use quorate_raft::node::RaftRuntime;
 use quorate_runtime::logging::Telemetry;
-use quorate_runtime::memory_plan::{Limit, Plan};
+use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::{Certificates, ServerTls};
 use quorate_telemetry::metrics;
 use quorate_telemetry::metrics::admission::AdmissionMetrics;
+use quorate_telemetry::metrics::capacity::Capacity;
 use std::sync::Arc;
-use tracing::info;
 
 /// The parts that face clients and peers. They exist before the member does.
 pub(super) struct Frontend {
@@ -44,11 +44,14 @@ pub(super) struct Frontend {
     pub waiters: Arc<Waiters>,
     /// Ends the streams of the gateway.
     pub stopping: Signal,
+    /// The plan for the memory limit at the start.
+    pub first_plan: Plan,
+    pub capacity: Arc<Capacity>,
 }
 
 /// The caller has entered the runtime that serves clients.
 pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -> anyhow::Result<(Frontend, Starting)> {
-    let plan = plan_memory(config);
+    let plan = memory_limit::first_plan(config);
     descriptors::check(descriptors::limit())?;
     let tls = tls::client_listeners(config)?;
     let metrics_tls = tls::metrics_listeners(config, &tls)?;
@@ -74,8 +77,9 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     tokio::spawn(tls::follow(followed));
     state.set_listeners(listeners);
     registry.add_source(Arc::new(metrics::tls::CertificateMetrics(certificates.clone())));
-    registry.add_source(Arc::new(metrics::capacity::Capacity::new(config, plan.limit)));
-    let waiters = Arc::new(Waiters::new(plan.v2_history.saturating_mul(2)));
+    let capacity = Arc::new(Capacity::new(config, plan.limit));
+    registry.add_source(capacity.clone());
+    let waiters = Arc::new(Waiters::new(memory_limit::v2_backlog_bytes(&plan)));
     registry.add_source(waiters.clone());
     let (keys, changes) = KeyEvents::new(waiters.clone(), observers.v2_keys.clone());
     tokio::spawn(changes.run(state.clone()));
@@ -111,6 +115,8 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         gate: key,
         waiters,
         stopping,
+        first_plan: plan,
+        capacity,
     };
     let starting = Starting {
         config: config.clone(),
@@ -137,23 +143,6 @@ fn all_certificates(config: &Config, listeners: &[(&'static str, Arc<ServerTls>)
         all.push(("peer-client", tls));
     }
     all
-}
-
-fn plan_memory(config: &Config) -> Plan {
-    let plan = Plan::new(Limit::find(config.memory_limit.map(|limit| limit.0)));
-    info!(
-        limit_bytes = plan.limit.bytes,
-        limit_of = %plan.limit.source,
-        state_bytes = plan.state,
-        v2_keys_bytes = plan.v2_keys,
-        values_bytes = plan.values,
-        pages_bytes = plan.pages,
-        writes_bytes = plan.writes,
-        answers_bytes = plan.responses,
-        "planned memory"
-    );
-    super::reclaim_memory::more_often_if_small(plan.limit);
-    plan
 }
 
 fn client_http(

@@ -43,7 +43,7 @@ pub(super) fn options(message_bytes_max: usize, plan: &Plan) -> Options {
         inbox_bytes_max: plan.events,
         // A stream whose client does not read keeps about four times this, beyond the limits above.
         response_bytes: options.response_bytes.min(plan.events / 64),
-        transaction_bytes_max: plan.transaction_events,
+        transaction_bytes_max: plan.large_events,
         sweep_bytes: options.sweep_bytes.min(plan.events / 16),
         recent_batches: plan.recent_events / (options.recent_bytes / options.recent_batches),
         recent_bytes: plan.recent_events,
@@ -81,7 +81,7 @@ async fn tick_slow(hub: &Hub) {
     }
 }
 
-/// Logs errors that stop watchers, because clients get no error, or one without the cause.
+/// Logs errors that stop watchers, because clients get no error.
 #[derive(Default)]
 struct ErrorLog {
     /// For each error: when it was last logged, and how often it occurred since.
@@ -115,18 +115,6 @@ impl Observer for ErrorLog {
     fn history_failed(&self, error: &HistoryError) {
         if let Some(repeated) = self.due(error.to_string(), Instant::now()) {
             error!(%error, repeated, "watchers can't read history");
-        }
-    }
-
-    fn transaction_too_large(&self, revision: i64, bytes: usize) {
-        if let Some(repeated) = self.due("transaction too large".to_owned(), Instant::now()) {
-            warn!(
-                revision,
-                bytes,
-                repeated,
-                "ended a watch as compacted, because one transaction's events with their previous values would take \
-                 more than half of the memory; raise the memory limit, or delete fewer keys at once"
-            );
         }
     }
 }

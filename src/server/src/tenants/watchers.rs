@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_edge::rpc::Method;
+use quorate_room::Ceiling;
 use quorate_runtime::memory_plan::Plan;
 use quorate_store::watch::Response;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
@@ -23,7 +24,7 @@ const LEASE_ID_DIGITS_MIN: usize = 12;
 pub(super) struct Watchers {
     held: Mutex<HashMap<Identity, Held>>,
     /// For each tenant, whatever its limit of watchers is.
-    bytes_max: usize,
+    bytes_max: Ceiling,
 }
 
 #[derive(Default)]
@@ -55,10 +56,16 @@ pub struct Permit {
 
 impl Watchers {
     pub fn new(plan: &Plan) -> Self {
-        Self {
+        let watchers = Self {
             held: Mutex::default(),
-            bytes_max: plan.connection_bytes() / 3,
-        }
+            bytes_max: Ceiling::default(),
+        };
+        watchers.resize(plan);
+        watchers
+    }
+
+    pub fn resize(&self, plan: &Plan) {
+        self.bytes_max.set(plan.connection_bytes() / 3);
     }
 
     pub fn count_of(&self, identity: &Identity) -> u64 {
@@ -97,7 +104,7 @@ impl Tenant {
     fn acquire(&self, member: &Member, wanted: Option<Place>, bytes: usize) -> Result<Permit, Status> {
         let watchers = &member.tenants.watchers;
         let mut all = watchers.held.lock();
-        if all.get(&self.identity).map_or(0, |held| held.bytes) + bytes > watchers.bytes_max {
+        if all.get(&self.identity).map_or(0, |held| held.bytes) + bytes > watchers.bytes_max.get() {
             return Err(Status {
                 message: "this user's watchers take its whole share of the member's memory: cancel some, or raise the memory limit".into(),
                 ..Error::TooManyWatchers.into()

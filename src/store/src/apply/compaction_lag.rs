@@ -32,7 +32,7 @@ impl Writer {
             self.bytes_before_compaction = used;
             return false;
         }
-        let options = &self.root.options;
+        let options = self.root.options.load();
         // Without this allowance, a member whose live state exceeds its quota would stop for each compaction.
         let allowed = self.bytes_before_compaction + options.state_bytes / 16;
         // A restart would load the versions that the walk has removed from the index but not from the file.
@@ -49,7 +49,7 @@ impl Writer {
         let counted = large.filter(|_| self.shared.compaction.is_busy());
         let demand = |command| {
             let root = self.root.clone();
-            Store { root }.demand(command, self.root.options.deletion_ceiling())
+            Store { root }.demand(command, self.root.options.load().deletion_ceiling())
         };
         counted.map(|command| demand(command).deletion).sum()
     }

@@ -83,7 +83,7 @@ impl Writer {
             }
             None => {
                 // Limited to what fits into one commit in the worst case, in which each row has a neighbour that stays.
-                let commit_bytes = self.root.options.backend.commit_bytes;
+                let commit_bytes = self.root.options.load().backend.commit_bytes;
                 let removed = walk
                     .removal
                     .take(keys_max.min(commit_bytes / backend::REMOVAL_BYTES_MAX).max(1));
@@ -94,7 +94,7 @@ impl Writer {
             }
         }
         let ended = self.walk.take_if(|walk| walk.from.is_none() && walk.removal.is_empty());
-        let observer = &self.root.options.backend.observer;
+        let observer = &self.root.options.load().backend.observer;
         slice.took = begun.elapsed();
         observer.compacted(slice);
         let Some(walk) = ended else {

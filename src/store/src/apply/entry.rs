@@ -1,6 +1,7 @@
 //! Applies one entry. A [`Step`] holds the locks of index and tables, yields them to waiting readers between slices of
 //! long commands, and collects the changes for the backend and the events for watchers.
 
+mod deferred_reads;
 mod kv;
 mod limits;
 mod standby;
@@ -20,7 +21,7 @@ use super::deciding_values::DecidingValues;
 use super::operations::Operations;
 use super::response_limit::{EarlierOps, ResponseBudget};
 use crate::backend::{Row, RowId, SystemWrite, View};
-use crate::command::{Command, Effect, Outcome, Principal, Reply};
+use crate::command::{Command, DeferredRead, Effect, Outcome, Principal, Reply};
 use crate::error::Error;
 use crate::event::{Event, EventBatch, LeaseEnd};
 use crate::mvcc::tally::Write;
@@ -55,6 +56,10 @@ pub(super) struct Step<'s> {
     pub(super) budget: ResponseBudget,
     /// Values to be filled into the responses later, see [`super::response_values`].
     fills: Vec<Option<RowId>>,
+    /// The bytes of pairs in the responses that are built whole.
+    whole_bytes: usize,
+    /// Set while a command with a [large reply](crate::command::LargeReply) runs.
+    deferred: Option<Vec<Option<DeferredRead>>>,
     /// The error in reading a value that the current command's response needs.
     unreadable: Option<Error>,
     unread: Option<Error>,
@@ -114,6 +119,8 @@ impl<'s> Step<'s> {
             has_waiter,
             budget: ResponseBudget::default(),
             fills: Vec::new(),
+            whole_bytes: 0,
+            deferred: None,
             unreadable: None,
             unread: None,
             compactions: Vec::new(),
@@ -201,9 +208,11 @@ impl<'s> Step<'s> {
                 self.unread = self.unread.take().or(unreadable);
                 Err(ApiError::ResponseUnreadable)
             }
+            Ok(outline) if self.deferred.is_some() => Ok(self.large_reply(outline)),
             Ok(reply) => Ok(reply),
             Err(Error::Refused(refusal)) => {
                 debug_assert!(self.events.is_empty(), "what is refused has changed nothing");
+                self.deferred = None;
                 self.fills.truncate(fills);
                 Err(refusal)
             }
@@ -245,7 +254,7 @@ impl<'s> Step<'s> {
                 if request.prev_kv {
                     let mut ahead = EarlierOps::new(self.budget.next());
                     self.charge_put(&request, &mut ahead)?;
-                    self.budget.take(ahead.response_bytes());
+                    self.plan_response(ahead.response_bytes());
                 }
                 Ok(Reply::Put(self.put(&request)?))
             }
@@ -253,7 +262,7 @@ impl<'s> Step<'s> {
                 if request.prev_kv {
                     let mut ahead = EarlierOps::new(self.budget.next());
                     self.charge_delete(&request, &mut ahead)?;
-                    self.budget.take(ahead.response_bytes());
+                    self.plan_response(ahead.response_bytes());
                 }
                 Ok(Reply::DeleteRange(self.delete_range(&request)))
             }

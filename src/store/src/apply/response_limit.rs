@@ -1,6 +1,6 @@
-//! Limits the memory of responses. A response holds all its values until it is sent, and a small request can read the
-//! whole store many times over. So the size of a response is estimated before the command runs, and a command whose
-//! response would be too large is refused.
+//! Limits the size of the responses to writes, because a small request can read the whole store many times over. The size
+//! is estimated before the command runs, and a command whose response would be too large is refused. Members of 0.5.0
+//! apply the same limits, so they must not change.
 //!
 //! All members must refuse the same commands. The estimate therefore depends on applied state alone: on lengths from
 //! the index, never on the capacity of an allocation. It is never below the real size. It is above only in rare cases,
@@ -21,7 +21,7 @@ use crate::mvcc::version::Version;
 /// Limit for one response: its keys, its values, and [`PAIR_BYTES`] for each pair.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Limit for all responses of an entry, which are in memory together. Each response may take a quarter of what the ones
+/// Limit for all responses of an entry. Each response may take a quarter of what the ones
 /// before it have left. So large responses get less the more there are, and small ones always fit.
 const ENTRY_RESPONSES_BYTES_MAX: usize = 4 * RESPONSE_BYTES_MAX;
 
@@ -182,7 +182,11 @@ impl Step<'_> {
             wide.keys_only = false;
             wide.sort_target = SortTarget::Key as i32;
             wide.sort_order = SortOrder::None as i32;
-        } else if request.limit > 0 && newest {
+        } else if request.limit <= 0 {
+            // All pairs have the same size in any order, and a sort would hold their keys on every member.
+            wide.sort_target = SortTarget::Key as i32;
+            wide.sort_order = SortOrder::None as i32;
+        } else if newest {
             // Each key that an earlier operation deletes or moves may let another key come within the limit.
             let filtered = RangeOptions::is_filtered(request);
             let moved = if filtered || request.sort_target != SortTarget::Key as i32 {

@@ -128,7 +128,8 @@ fn each_pair(reply: &mut Reply, each: &mut impl FnMut(&mut KeyValue)) {
         Reply::Put(put) => put.prev_kv.iter_mut().for_each(each),
         Reply::DeleteRange(delete) => delete.prev_kvs.iter_mut().for_each(each),
         Reply::Txn(txn) => each_pair_of_txn(txn, each),
-        Reply::Compact
+        Reply::Large(_)
+        | Reply::Compact
         | Reply::LeaseGrant { .. }
         | Reply::LeaseRevoke
         | Reply::Promoted

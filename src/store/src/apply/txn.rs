@@ -30,7 +30,7 @@ impl Step<'_> {
             collect_writes(request, &mut path.iter().copied(), &mut writes);
             self.check_quotas(&writes)?;
         }
-        self.budget.take(ahead.response_bytes());
+        self.plan_response(ahead.response_bytes());
         self.operations.end_group();
         self.execute_txn(request, &mut path.iter().copied())
     }

@@ -19,6 +19,11 @@ pub struct RowId {
 impl RowId {
     /// Sorts before every real row.
     pub const ZERO: RowId = RowId { main: 0, sub: 0 };
+
+    /// Sorts after every other row of this revision.
+    pub const fn last_of(main: i64) -> Self {
+        Self { main, sub: u32::MAX }
+    }
 }
 
 /// One version of one key, or the tombstone that ends a generation.

@@ -13,7 +13,7 @@ impl Options {
     /// Whether so much is queued that the commit must not wait. Half of what may be pending is enough, because the
     /// other half gathers during the commit.
     pub(super) fn fills_commit(&self, control: &Control) -> bool {
-        control.queued_share >= self.full_commit(control) || control.queued_bytes >= self.pending_bytes_max / 2
+        control.queued_share >= self.full_commit(control) || control.queued_bytes >= control.pending_bytes_max / 2
     }
 
     /// The size of a full commit. Each commit writes redb's allocator state, a quarter of a MiB for each 4 GiB of the
@@ -24,14 +24,22 @@ impl Options {
 }
 
 impl Backend {
+    /// Changes [`Options::pending_bytes_max`].
+    pub(crate) fn limit_pending(&self, bytes: usize) {
+        self.shared.control.lock().pending_bytes_max = bytes;
+        self.shared.wake();
+    }
+
     /// See [`crate::Store::pending_percent`].
     pub(crate) fn pending_percent(&self) -> usize {
-        self.shared.control.lock().queued_bytes / self.options.pending_bytes_max.div_ceil(100).max(1)
+        let control = self.shared.control.lock();
+        control.queued_bytes / control.pending_bytes_max.div_ceil(100).max(1)
     }
 
     /// Whether so little is queued that [`Backend::push`] will not wait for a commit.
     pub fn is_far_from_blocking(&self) -> bool {
-        self.shared.control.lock().queued_bytes <= self.options.pending_bytes_max / 4
+        let control = self.shared.control.lock();
+        control.queued_bytes <= control.pending_bytes_max / 4
     }
 
     /// Makes the change readable at once and queues it for the file. Must be called by one thread, in apply order, and
@@ -98,7 +106,7 @@ impl Backend {
     }
 
     fn await_room(&self, control: &mut MutexGuard<'_, Control>) -> Result<(), Error> {
-        while control.queued_bytes >= self.options.pending_bytes_max.max(1) {
+        while control.queued_bytes >= control.pending_bytes_max.max(1) {
             control.refusal()?;
             control.flush_to = control.pushed;
             self.await_commit(control)?;
@@ -187,6 +195,7 @@ mod tests {
                 in_use: in_use_gib << 30,
                 queued_share: queued_mib << 20,
                 queued_bytes: queued_mib << 20,
+                pending_bytes_max: options.pending_bytes_max,
                 ..Control::default()
             })
         };

@@ -78,6 +78,8 @@ pub(super) struct Control {
     pub queued_share: usize,
     /// The part of `queued_share` that removals cause.
     pub removal_share: usize,
+    /// See [`super::Options::pending_bytes_max`].
+    pub pending_bytes_max: usize,
     /// Bytes in use at the last commit of this process.
     pub in_use: u64,
     /// When the oldest change in the queue arrived.

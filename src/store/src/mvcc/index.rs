@@ -103,7 +103,12 @@ impl Index {
 
     /// The pair that was visible at revision `at`, if the key existed then.
     pub fn get(&self, key: &[u8], at: i64) -> Option<Version> {
-        self.record(key)?.at(at)?.live()
+        self.get_upto(key, RowId::last_of(at))
+    }
+
+    /// Like [`Index::get`], for a moment that may lie within a transaction.
+    pub fn get_upto(&self, key: &[u8], last: RowId) -> Option<Version> {
+        self.record(key)?.upto(last)?.live()
     }
 
     /// The newest pair, if the key exists.
@@ -271,10 +276,22 @@ impl Index {
         from: &Resume,
         at_revision: i64,
         visits: usize,
+        each: impl FnMut(&[u8], Version) -> bool,
+    ) -> Option<Resume> {
+        self.scan_upto(range, from, RowId::last_of(at_revision), visits, each)
+    }
+
+    /// Like [`Index::scan`], for a moment that may lie within a transaction.
+    pub fn scan_upto(
+        &self,
+        range: &KeyRange,
+        from: &Resume,
+        last: RowId,
+        visits: usize,
         mut each: impl FnMut(&[u8], Version) -> bool,
     ) -> Option<Resume> {
         self.visit(range, from, visits, |leaf, at| {
-            let version = leaf.record(at).at(at_revision).and_then(Version::live);
+            let version = leaf.record(at).upto(last).and_then(Version::live);
             version.is_none_or(|version| each(leaf.key(at), version))
         })
     }

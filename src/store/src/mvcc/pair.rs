@@ -10,7 +10,9 @@ use quorate_types::proto::mvccpb::KeyValue;
 use super::version::Version;
 
 /// Tag of `RangeResponse.kvs`: field 2, length-delimited.
-const KVS_TAG: u8 = 2 << 3 | 2;
+pub const KVS_TAG: u8 = 2 << 3 | 2;
+/// Tag of `DeleteRangeResponse.prev_kvs`. That of `PutResponse.prev_kv` equals [`KVS_TAG`].
+pub const PREV_KVS_TAG: u8 = 3 << 3 | 2;
 const KEY_TAG: u8 = 1 << 3 | 2;
 const CREATE_TAG: u8 = 2 << 3;
 const MOD_TAG: u8 = 3 << 3;
@@ -61,18 +63,18 @@ pub fn kvs_len(key_len: usize, version: &Version) -> usize {
     1 + encoded_len_varint(message as u64) + message
 }
 
-/// Writes the pair as an element of `RangeResponse.kvs`. `value` must be as long as the version says.
-pub fn put_kvs(out: &mut Vec<u8>, key: &[u8], version: &Version, value: &[u8]) {
+/// Writes the pair as a field with this tag. `value` must be as long as the version says.
+pub fn put_kvs(out: &mut Vec<u8>, tag: u8, key: &[u8], version: &Version, value: &[u8]) {
     debug_assert_eq!(value.len(), version.value_len as usize, "the index knows the length");
-    put_kvs_head(out, key, version);
+    put_kvs_head(out, tag, key, version);
     out.put_slice(value);
     put_number(out, LEASE_TAG, version.lease);
 }
 
 /// Like [`put_kvs`], but writes zeros in place of the value and returns where they are. The caller copies the value
 /// there later, because values are read in the order of the file and not of the response.
-pub fn put_kvs_blank(out: &mut Vec<u8>, key: &[u8], version: &Version) -> Range<usize> {
-    put_kvs_head(out, key, version);
+pub fn put_kvs_blank(out: &mut Vec<u8>, tag: u8, key: &[u8], version: &Version) -> Range<usize> {
+    put_kvs_head(out, tag, key, version);
     let start = out.len();
     let end = start + version.value_len as usize;
     out.resize(end, 0);
@@ -81,8 +83,8 @@ pub fn put_kvs_blank(out: &mut Vec<u8>, key: &[u8], version: &Version) -> Range<
 }
 
 /// Writes everything before the first byte of the value.
-fn put_kvs_head(out: &mut Vec<u8>, key: &[u8], version: &Version) {
-    out.put_u8(KVS_TAG);
+fn put_kvs_head(out: &mut Vec<u8>, tag: u8, key: &[u8], version: &Version) {
+    out.put_u8(tag);
     encode_varint(message_len(key.len(), version) as u64, out);
     put_head(out, key, version);
     if version.value_len > 0 {
@@ -144,12 +146,12 @@ mod tests {
                 ..Default::default()
             };
             let mut out = Vec::new();
-            put_kvs(&mut out, key.as_bytes(), &version, value.as_bytes());
+            put_kvs(&mut out, KVS_TAG, key.as_bytes(), &version, value.as_bytes());
             assert_eq!(out, response.encode_to_vec());
             assert_eq!(out.len(), kvs_len(key.len(), &version));
 
             let mut later = Vec::new();
-            let at = put_kvs_blank(&mut later, key.as_bytes(), &version);
+            let at = put_kvs_blank(&mut later, KVS_TAG, key.as_bytes(), &version);
             later[at].copy_from_slice(value.as_bytes());
             assert_eq!(later, out);
         }

@@ -14,6 +14,7 @@ use quorate_types::{Error as ApiError, KeyRange};
 use super::index::{Index, Resume};
 use super::pair;
 use super::version::Version;
+use crate::backend::RowId;
 use crate::error::Error;
 
 /// A key-ordered response with more pairs, or more bytes of keys, is not held but read from the index again.
@@ -32,6 +33,8 @@ pub struct RangeOptions {
     hide_lease: bool,
     mod_revisions: (i64, i64),
     create_revisions: (i64, i64),
+    /// The field of the response that takes the pairs.
+    pub(crate) tag: u8,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +75,7 @@ impl RangeOptions {
             hide_lease: request.keys_only && by != SortTarget::Value,
             mod_revisions: (request.min_mod_revision, request.max_mod_revision),
             create_revisions: (request.min_create_revision, request.max_create_revision),
+            tag: pair::KVS_TAG,
         })
     }
 
@@ -159,6 +163,8 @@ pub struct RangeScan {
     pub shape: RangeOptions,
     pub range: KeyRange,
     pub at: i64,
+    /// The last change of revision `at` that the read sees.
+    last_sub: u32,
     from: Resume,
     may_spill: bool,
     /// The response is in key order and too large to hold, so `items` stays empty.
@@ -187,6 +193,7 @@ impl RangeScan {
             shape,
             range,
             at,
+            last_sub: u32::MAX,
             from: Resume::Start,
             may_spill,
             spilled: false,
@@ -198,18 +205,35 @@ impl RangeScan {
         })
     }
 
+    /// A scan for the response to a write, which sees the changes up to `last`. Nobody can refuse such a response any
+    /// more, so it holds pairs only for a sort.
+    pub fn of_write(request: &RangeRequest, last: RowId, tag: u8) -> Result<Self, ApiError> {
+        let mut scan = Self::new(request, last.main, true)?;
+        scan.last_sub = last.sub;
+        scan.shape.tag = tag;
+        scan.spilled = !scan.range.is_single() && !scan.wants_settling();
+        Ok(scan)
+    }
+
+    pub fn last_row(&self) -> RowId {
+        RowId {
+            main: self.at,
+            sub: self.last_sub,
+        }
+    }
+
     /// Visits up to `visits` more keys. True if there are no more.
     pub fn step(&mut self, index: &Index, visits: usize) -> bool {
         if self.range.is_single() {
             let key = self.range.start.clone();
-            if let Some(version) = index.get(&key, self.at) {
+            if let Some(version) = index.get_upto(&key, self.last_row()) {
                 self.take(&key, version);
             }
             return true;
         }
         let range = self.range.clone();
         let from = std::mem::replace(&mut self.from, Resume::Start);
-        let next = index.scan(&range, &from, self.at, visits, |key, version| {
+        let next = index.scan_upto(&range, &from, self.last_row(), visits, |key, version| {
             self.take(key, version);
             true
         });
@@ -360,7 +384,6 @@ impl RangeScan {
 mod tests {
     use super::super::index::NewVersion;
     use super::*;
-    use crate::backend::RowId;
 
     /// The budget is checked for each value, so a sort exceeds it by one value at most, not by a whole slice.
     #[test]

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use quorate_room::Ceiling;
 
 use crate::backend::RowId;
 
@@ -28,7 +29,7 @@ const INITIAL_BYTES_MAX: usize = 512 << 10;
 
 pub struct ValueCache {
     shards: Vec<RwLock<Shard>>,
-    shard_bytes_max: usize,
+    shard_bytes_max: Ceiling,
 }
 
 #[derive(Default)]
@@ -80,7 +81,7 @@ impl Hasher for IdHasher {
 
 impl ValueCache {
     pub fn new(bytes_max: usize) -> Self {
-        let shard_bytes_max = bytes_max / SHARDS;
+        let shard_bytes_max = Ceiling::new(bytes_max / SHARDS);
         let shard = || Shard {
             limit: (bytes_max / 8).min(INITIAL_BYTES_MAX) / SHARDS,
             ..Shard::default()
@@ -88,6 +89,20 @@ impl ValueCache {
         Self {
             shards: (0..SHARDS).map(|_| RwLock::new(shard())).collect(),
             shard_bytes_max,
+        }
+    }
+
+    /// A smaller budget evicts values at once.
+    pub fn resize(&self, bytes_max: usize) {
+        self.shard_bytes_max.set(bytes_max / SHARDS);
+        for shard in &self.shards {
+            let mut shard = shard.write();
+            shard.limit = shard.limit.min(bytes_max / SHARDS);
+            while shard.bytes > shard.limit {
+                shard.evict();
+            }
+            shard.entries.shrink_to_fit();
+            shard.queue.shrink_to_fit();
         }
     }
 
@@ -105,7 +120,7 @@ impl ValueCache {
     /// `shared_bytes` is the size of the rest of the value's allocation.
     pub fn insert(&self, id: RowId, value: Bytes, shared_bytes: usize) {
         let cost = value.len() + shared_bytes + OVERHEAD;
-        if cost > self.shard_bytes_max / 4 {
+        if cost > self.shard_bytes_max.get() / 4 {
             return;
         }
         let mut shard = self.shard(id).write();
@@ -129,12 +144,12 @@ impl ValueCache {
     pub fn missed(&self, id: RowId, len: usize) -> bool {
         let cost = len + OVERHEAD;
         let shard = self.shard(id).read();
-        if shard.limit == self.shard_bytes_max {
+        if shard.limit == self.shard_bytes_max.get() {
             return shard.bytes + cost <= shard.limit;
         }
         drop(shard);
         let mut shard = self.shard(id).write();
-        shard.limit = (shard.limit + 2 * cost).min(self.shard_bytes_max);
+        shard.limit = (shard.limit + 2 * cost).min(self.shard_bytes_max.get());
         shard.bytes + cost <= shard.limit
     }
 
@@ -148,7 +163,7 @@ impl ValueCache {
         entry.superseded = true;
         shard.superseded_bytes += entry.cost;
         shard.superseded.push_back(id);
-        while shard.superseded_bytes > self.shard_bytes_max / 8 {
+        while shard.superseded_bytes > self.shard_bytes_max.get() / 8 {
             let Some(id) = shard.superseded.pop_front() else { break };
             shard.remove(id);
         }
@@ -235,6 +250,25 @@ mod tests {
         (0..10_000).filter(|main| values.missed(id(*main), 100)).for_each(write);
         assert!((1_000_000..=1 << 20).contains(&values.bytes()), "{}", values.bytes());
         assert!(!values.missed(id(0), 1_000));
+    }
+
+    #[test]
+    fn it_shrinks_and_grows_with_its_budget() {
+        let values = grown(1 << 20);
+        let read = || {
+            for main in 0..20_000 {
+                values.missed(id(main), 100);
+                values.insert(id(main), Bytes::from(vec![0; 100]), 0);
+            }
+        };
+        read();
+        values.resize(1 << 16);
+        assert!(values.bytes() <= 1 << 16);
+        read();
+        assert!(values.bytes() <= 1 << 16);
+        values.resize(2 << 20);
+        read();
+        assert!(values.bytes() > 1 << 20);
     }
 
     #[test]

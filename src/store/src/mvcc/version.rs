@@ -147,13 +147,14 @@ impl Record {
         }
     }
 
-    /// The version or tombstone that was the newest at revision `at`.
-    pub fn at(&self, at: i64) -> Option<Version> {
-        if self.main <= at {
+    /// The version or tombstone that was the newest when the row `last` was written.
+    #[inline]
+    pub fn upto(&self, last: RowId) -> Option<Version> {
+        if self.main < last.main || self.main == last.main && self.sub <= last.sub {
             return Some(self.newest());
         }
         let older = &self.more.as_ref()?.older;
-        let upto = older.partition_point(|version| version.main <= at);
+        let upto = older.partition_point(|version| version.row() <= last);
         upto.checked_sub(1).map(|last| older[last])
     }
 
@@ -302,7 +303,7 @@ mod tests {
                     prop_assert_eq!(removed.len() - before_slice, room, "no slice for nothing");
                 }
                 for at in floor..main + 2 {
-                    let live = |r: &Record| r.at(at).and_then(Version::live);
+                    let live = |r: &Record| r.upto(RowId::last_of(at)).and_then(Version::live);
                     prop_assert_eq!(live(&record), live(&before));
                 }
             }

@@ -42,7 +42,7 @@ pub struct Incoming {
 impl Incoming {
     /// See [`crate::Store::receive`].
     pub(crate) fn begin(root: &Arc<Root>) -> Result<Self, Error> {
-        let limit = root.options.state_bytes;
+        let limit = root.options.load().state_bytes;
         let used = root.current.load().footprint.get().total();
         // A restart would gain nothing if the current state is small.
         let room = if used < limit / 16 {
@@ -56,8 +56,9 @@ impl Incoming {
     /// `room`: the memory that the new state may take. A larger one is not loaded.
     pub(crate) fn begin_with_room(root: &Arc<Root>, room: usize) -> Result<Self, Error> {
         let slot = Slot::for_snapshot(root)?;
-        let backend = &root.options.backend;
-        let limit = root.options.state_bytes;
+        let options = root.options.load_full();
+        let backend = &options.backend;
+        let limit = root.options.load().state_bytes;
         let disk = root.location.incoming()?;
         let indexing = IndexThread::default();
         let on_rows = indexing.clone().takes(limit, room);
@@ -95,7 +96,7 @@ impl Incoming {
         let disk = import.finish()?;
         let sync_time = syncing.elapsed();
         let index = indexing.finish()?;
-        let options = &slot.root.options;
+        let options = &slot.root.options.load_full();
         let opened = Backend::open_inactive(disk, options.backend.clone(), slot.root.on_work.clone())?;
         let compaction = slot.root.current.load().compaction.clone();
         let is_loaded = match &index {

@@ -24,7 +24,7 @@ impl Store {
         let shared = self.shared();
         // Operators often compact and then defragment at once. So wait for the compaction: a copy from the middle of it
         // would contain mostly rows that must be removed again, while writes wait for the same disk.
-        let has_thread = slot.root.options.background_compaction && slot.root.on_work.is_none();
+        let has_thread = slot.root.options.load().background_compaction && slot.root.on_work.is_none();
         // On a full disk the compaction may never end, and the copy would have no room either.
         let goes_on = || {
             if shared.backend.is_full() {

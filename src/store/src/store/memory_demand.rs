@@ -30,9 +30,8 @@ pub struct MemoryDemand {
     pub growth: usize,
     /// The memory that the deletion of v3 keys needs until it is committed.
     pub deletion: usize,
-    /// The stored values that apply loads, to keep them with `ignore_value` or to return them with `prev_kv`. Ranges in a
-    /// transaction don't count, because each update of Kubernetes has one, and would have to wait for the lock of the index.
-    pub loaded: usize,
+    /// The stored values that apply loads, to keep them with `ignore_value`.
+    pub kept: usize,
 }
 
 /// How an estimate learns what a command finds in the store.
@@ -52,7 +51,7 @@ impl Store {
 
     /// Memory that the state and the running deletions may take together.
     pub fn deletion_ceiling(&self) -> usize {
-        self.root.options.deletion_ceiling()
+        self.root.options.load().deletion_ceiling()
     }
 
     /// Roughly what a compaction would free of deleted keys.
@@ -106,8 +105,8 @@ impl Store {
     }
 
     fn demand_of_put(&self, put: &PutRequest, lookup: Lookup) -> MemoryDemand {
-        let loaded = match lookup {
-            _ if !put.prev_kv && !put.ignore_value => 0,
+        let kept = match lookup {
+            _ if !put.ignore_value => 0,
             Lookup::None => usize::MAX,
             Lookup::UpTo(_) => self.newest(&put.key).map_or(0, |old| old.value_len as usize),
         };
@@ -116,7 +115,7 @@ impl Store {
             // A long key is also the bound of its leaf.
             growth: VERSION_BYTES + 2 * put.key.len() + attachment,
             deletion: 0,
-            loaded,
+            kept,
         }
     }
 
@@ -132,7 +131,7 @@ impl Store {
         MemoryDemand {
             growth: 0,
             deletion,
-            loaded: if delete.prev_kv { usize::MAX } else { 0 },
+            kept: 0,
         }
     }
 
@@ -150,9 +149,6 @@ impl Store {
                 if version.lease != 0 {
                     demand.deletion -= reserved_bytes(key, attached);
                     attached += 1;
-                }
-                if delete.prev_kv {
-                    demand.loaded += version.value_len as usize;
                 }
                 true
             });
@@ -183,7 +179,7 @@ impl MemoryDemand {
         Self {
             growth: both(self.growth, other.growth),
             deletion: both(self.deletion, other.deletion),
-            loaded: both(self.loaded, other.loaded),
+            kept: both(self.kept, other.kept),
         }
     }
 }

@@ -46,7 +46,7 @@ impl Store {
         let root = Arc::new(Root {
             current: ArcSwap::new(restored.shared.clone()),
             location: location.into(),
-            options,
+            options: ArcSwap::from_pointee(options),
             on_work,
             new_file: NewFileState::default(),
             synced_log: Default::default(),

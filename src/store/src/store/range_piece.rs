@@ -47,6 +47,10 @@ pub struct DetachedPiece {
 }
 
 impl DetachedPiece {
+    pub fn piece(&self) -> &Piece {
+        &self.piece
+    }
+
     /// Like [`crate::RangeResult::encode`].
     pub fn encode(&self) -> Result<Bytes, Error> {
         let reader = PieceReader {
@@ -76,14 +80,15 @@ impl PieceReader<'_> {
 
     pub fn encode(&self) -> Result<Bytes, Error> {
         let mut out = Vec::with_capacity(self.piece.bytes);
+        let tag = self.shape.tag;
         let mut blanks = Vec::with_capacity(self.piece.missing.len());
         for (at, item) in self.list().iter().enumerate() {
             let key = self.items.key(item);
             let version = self.shape.shown(item.version);
             match self.piece.known.get(at) {
-                None => pair::put_kvs(&mut out, key, &version, b""),
-                Some(Some(value)) => pair::put_kvs(&mut out, key, &version, value),
-                Some(None) => blanks.push((at, pair::put_kvs_blank(&mut out, key, &version))),
+                None => pair::put_kvs(&mut out, tag, key, &version, b""),
+                Some(Some(value)) => pair::put_kvs(&mut out, tag, key, &version, value),
+                Some(None) => blanks.push((at, pair::put_kvs_blank(&mut out, tag, key, &version))),
             }
         }
         self.read(|at, value| {

@@ -199,8 +199,8 @@ impl RangeResult {
                 let mut full = false;
                 let mvcc = self.shared.mvcc.read();
                 let range = &self.scan.range;
-                let at = self.scan.at;
-                let next = mvcc.index.scan(range, from, at, SLICE_KEYS, |key, version| {
+                let last = self.scan.last_row();
+                let next = mvcc.index.scan_upto(range, from, last, SLICE_KEYS, |key, version| {
                     if !shape.admits(&version) {
                         return true;
                     }

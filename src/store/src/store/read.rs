@@ -12,6 +12,7 @@ use quorate_types::{Error as ApiError, Revision};
 use super::Store;
 use super::range_result::{Hold, RangeResult};
 use crate::backend::View;
+use crate::command::DeferredRead;
 use crate::error::Error;
 use crate::mvcc::SLICE_KEYS;
 use crate::mvcc::compare::CompareCheck;
@@ -120,7 +121,7 @@ impl Store {
         }
         let ops = if succeeded { &request.success } else { &request.failure };
         let mut ranges = Vec::with_capacity(ops.len());
-        let budget = shared.range_bytes_max;
+        let budget = shared.range_bytes_max.get();
         let mut left = budget;
         for op in ops {
             let Some(Request::RequestRange(range)) = &op.request else {
@@ -204,6 +205,20 @@ impl Shared {
         })
     }
 
+    pub(super) fn read_deferred(self: &Arc<Self>, read: &DeferredRead) -> Result<RangeResult, Error> {
+        let begun = PartialRange {
+            shared: self.clone(),
+            revision: read.last.main,
+            scan: RangeScan::of_write(&read.request, read.last, read.tag)?,
+            seen: false,
+            hold: Hold::Pin {
+                _held: read.pin.clone(),
+            },
+        };
+        // Twice what a read gets. A sort was measured before the write, and its range may have grown since.
+        begun.finish_within(self.range_bytes_max.get().saturating_mul(2))
+    }
+
     fn holds(&self, compare: &pb::Compare, at: i64) -> Result<bool, Error> {
         let mut comparison = CompareCheck::new(compare);
         let mut fresh = None;
@@ -238,7 +253,7 @@ impl Shared {
 impl PartialRange {
     /// Visits the remaining keys in slices, and sorts if requested.
     pub fn finish(self) -> Result<RangeResult, Error> {
-        let budget = self.shared.range_bytes_max;
+        let budget = self.shared.range_bytes_max.get();
         self.finish_within(budget)
     }
 

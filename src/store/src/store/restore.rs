@@ -100,7 +100,7 @@ impl Store {
     pub fn close_as_installed(self, applier: Applier) -> Result<(), Error> {
         applier.close()?;
         let location = self.root.location.clone();
-        let cache_bytes = self.root.options.backend.cache_bytes;
+        let cache_bytes = self.root.options.load().backend.cache_bytes;
         drop(self);
         Ok(backend::mark_installed(&*location, cache_bytes)?)
     }

@@ -22,6 +22,8 @@ pub(super) struct Job {
     pub(super) bytes_max: usize,
     /// The previous pairs of a slice are read only if it then takes at most this much memory.
     pub(super) loaded_bytes_max: usize,
+    /// See [`super::Options::transaction_bytes_max`].
+    pub(super) transaction_bytes_max: usize,
 }
 
 /// The events that the members of a job want.
@@ -72,7 +74,7 @@ impl Job {
         }
         let mut through = replay.through;
         if self.with_prev {
-            peek_prevs(&changes, history);
+            peek_prevs(&changes, history, self.transaction_bytes_max);
             if let Some(end) = end_by_prevs(&changes, self.bytes_max) {
                 through = Revision(changes[end].revision().0 - 1);
                 changes.truncate(end);

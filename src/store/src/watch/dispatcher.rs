@@ -66,9 +66,6 @@ pub(super) struct Dispatcher {
     retries: Vec<Ticket>,
     /// Streams whose read of previous pairs failed.
     prev_retries: Vec<StreamId>,
-    /// Parked watchers, each with the events of a transaction that it can't get. They end after this turn's deliveries,
-    /// which must not change the groups.
-    overflowed: Vec<(Ticket, Arc<Chunk>)>,
     turns_since_retry: u32,
     jobs_in_flight: usize,
     progress_requests: Vec<ProgressRequest>,
@@ -103,7 +100,7 @@ enum State {
 
 /// Why a watcher did not get a chunk.
 enum Blocked {
-    /// Its own stream has no room, or the watcher is about to end.
+    /// Its own stream has no room.
     ByStream,
     /// See [`super::large_events`].
     ByMemory,
@@ -142,7 +139,7 @@ impl Watcher {
 
 impl Dispatcher {
     pub(super) fn new(history: Arc<dyn History>, shared: Arc<Shared>) -> Self {
-        let recent = RecentBatches::new(&shared.options);
+        let recent = RecentBatches::new(&shared.sizes);
         Self {
             dispatched: history.revision(),
             history,
@@ -155,7 +152,6 @@ impl Dispatcher {
             blocked: Unsynced::default(),
             retries: Vec::new(),
             prev_retries: Vec::new(),
-            overflowed: Vec::new(),
             turns_since_retry: 0,
             jobs_in_flight: 0,
             progress_requests: Vec::new(),
@@ -209,7 +205,6 @@ impl Dispatcher {
         }
         self.serve_blocked();
         self.serve_queued();
-        self.cancel_overflowed();
         self.shared.counters.behind.store(self.behind, Ordering::Relaxed);
         for id in std::mem::take(&mut self.touched) {
             if let Some(Some(stream)) = self.streams.get_mut(id as usize) {
@@ -296,13 +291,15 @@ impl Dispatcher {
             }
             chunk = &tailored;
         }
-        if watcher.with_prev && chunk.bytes(true) > self.shared.options.transaction_bytes_max {
-            return self.deliver_by_transaction(at, chunk, through);
+        let defers_prevs = watcher.with_prev && chunk.bytes(true) > self.shared.sizes.transaction_bytes_max.get();
+        if defers_prevs && chunk.revisions > 1 {
+            return self.deliver_each(at, &Chunk::split(&chunk.changes, 1), through);
         }
+        let with_prev = watcher.with_prev && !defers_prevs;
         let Some(Some(stream)) = self.streams.get_mut(watcher.stream as usize) else {
             return Ok(());
         };
-        if !self.shared.admit(chunk, watcher.with_prev) {
+        if !self.shared.admit(chunk, with_prev) {
             if chunk.revisions == 1 {
                 return Err(Blocked::ByMemory);
             }
@@ -312,8 +309,9 @@ impl Dispatcher {
             watch_id: watcher.id,
             header: through.unwrap_or(chunk.last()),
             chunk,
-            with_prev: watcher.with_prev,
+            with_prev,
             may_split: watcher.may_split,
+            defers_prevs,
             join: watcher.last_position,
         });
         watcher.last_position = delivered.map_err(|Full| Blocked::ByStream)?;
@@ -323,20 +321,6 @@ impl Dispatcher {
             self.touched.push(watcher.stream);
         }
         Ok(())
-    }
-
-    /// Like [`Self::deliver`], for a chunk that exceeds [`super::Options::transaction_bytes_max`].
-    fn deliver_by_transaction(
-        &mut self,
-        at: WatcherIndex,
-        chunk: &Arc<Chunk>,
-        through: Option<Revision>,
-    ) -> Result<(), Blocked> {
-        if chunk.revisions == 1 {
-            self.overflowed.push((self.watchers.ticket(at), Arc::clone(chunk)));
-            return Err(Blocked::ByStream);
-        }
-        self.deliver_each(at, &Chunk::split(&chunk.changes, 1), through)
     }
 
     /// Delivers chunks in order. If one does not fit, the watcher continues there.
@@ -354,24 +338,6 @@ impl Dispatcher {
             }
         }
         Ok(())
-    }
-
-    fn cancel_overflowed(&mut self) {
-        if self.overflowed.is_empty() {
-            return;
-        }
-        for (ticket, chunk) in std::mem::take(&mut self.overflowed) {
-            if self.watchers.redeem(ticket).is_some() {
-                let revision = chunk.first();
-                self.shared
-                    .options
-                    .observer
-                    .transaction_too_large(revision.0, chunk.bytes(true));
-                self.cancel_compacted(ticket.at, revision.next().0);
-            }
-        }
-        // A request may have waited for these watchers.
-        self.reply_to_progress();
     }
 
     fn set_state(&mut self, at: WatcherIndex, state: State) {

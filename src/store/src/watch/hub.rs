@@ -7,6 +7,7 @@ use super::jobs::Jobs;
 use super::outbox::Totals;
 use super::prev_reader::PrevJob;
 use super::report::ReportRequest;
+use super::sizes::Sizes;
 use super::{History, Options, WatchStream};
 use crate::event::{EventBatch, EventSink};
 use crate::simulation_hooks::OnWork;
@@ -34,7 +35,9 @@ pub(super) struct Shared {
     pub(super) inbox: Inbox,
     pub(super) jobs: Jobs<Job>,
     pub(super) prev_jobs: Jobs<PrevJob>,
+    /// As at the start. `sizes` has those that change.
     pub(super) options: Options,
+    pub(super) sizes: Sizes,
     pub(super) counters: Counters,
 }
 
@@ -119,6 +122,17 @@ impl Hub {
     /// Never waits for the dispatcher. A busy dispatcher costs only the memory of the queue.
     pub fn publish(&self, batches: Vec<Arc<EventBatch>>) {
         self.shared.inbox.publish(batches);
+    }
+
+    /// Takes the limits on memory from `options`, also for the open streams.
+    pub fn resize(&self, options: &Options) {
+        self.shared.sizes.set(options);
+        self.shared.inbox.request(Request::MemoryFreed);
+    }
+
+    /// See [`Options::fragment_bytes`].
+    pub fn fragment_bytes(&self) -> usize {
+        self.shared.options.fragment_bytes
     }
 
     pub fn stream(&self) -> WatchStream {
@@ -221,8 +235,11 @@ fn run(dispatcher: &mut Dispatcher) {
 
 impl Shared {
     fn new(options: Options, on_work: Option<OnWork>) -> Self {
+        let sizes = Sizes::default();
+        sizes.set(&options);
         Self {
-            inbox: Inbox::new(options.inbox_bytes_max, on_work),
+            inbox: Inbox::new(sizes.inbox_bytes_max.clone(), on_work),
+            sizes,
             jobs: Jobs::new(),
             prev_jobs: Jobs::new(),
             options,

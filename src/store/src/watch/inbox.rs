@@ -9,6 +9,7 @@ use crate::command::Principal;
 use crate::event::{Event, EventBatch, EventKind};
 use crate::simulation_hooks::OnWork;
 use parking_lot::{Condvar, Mutex};
+use quorate_room::Ceiling;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
 use quorate_types::{Revision, Status};
 use std::collections::VecDeque;
@@ -53,7 +54,7 @@ pub(super) struct Inbox {
     arrived: Condvar,
     /// Also called when there is work, for a hub without threads.
     on_work: Option<OnWork>,
-    bytes_max: usize,
+    bytes_max: Ceiling,
 }
 
 #[derive(Debug, Default)]
@@ -117,7 +118,7 @@ pub(super) fn size(batch: &EventBatch) -> usize {
 }
 
 impl Inbox {
-    pub(super) fn new(bytes_max: usize, on_work: Option<OnWork>) -> Self {
+    pub(super) fn new(bytes_max: Ceiling, on_work: Option<OnWork>) -> Self {
         Self {
             state: Mutex::default(),
             arrived: Condvar::new(),
@@ -143,7 +144,7 @@ impl Inbox {
         state.batch_bytes += batches.iter().map(|batch| size(batch)).sum::<usize>();
         state.batches.extend(batches);
         let mut dropped = VecDeque::new();
-        if state.batch_bytes > self.bytes_max {
+        if state.batch_bytes > self.bytes_max.get() {
             dropped = std::mem::take(&mut state.batches);
             state.batch_bytes = 0;
             state.missed = Some(last);

@@ -27,7 +27,7 @@ pub(super) struct Charge {
 
 impl Shared {
     pub(super) fn is_short_of_memory(&self) -> bool {
-        self.counters.large_bytes.load(Ordering::Relaxed) >= self.options.large_bytes_max
+        self.counters.large_bytes.load(Ordering::Relaxed) >= self.sizes.large_bytes_max.get()
     }
 
     /// Charges the chunk unless it is small or charged. False if it has to wait for [`Request::MemoryFreed`].
@@ -36,7 +36,7 @@ impl Shared {
     /// served, and they don't read it over and over.
     pub(super) fn admit(self: &Arc<Self>, chunk: &Chunk, with_prev: bool) -> bool {
         let bytes = chunk.bytes(with_prev);
-        let small_bytes = STREAM_SHARE_BYTES.min(self.options.large_bytes_max / SMALL_CHUNKS);
+        let small_bytes = STREAM_SHARE_BYTES.min(self.sizes.large_bytes_max.get() / SMALL_CHUNKS);
         if bytes <= small_bytes || chunk.charge(with_prev).get().is_some() {
             return true;
         }
@@ -58,7 +58,7 @@ impl Drop for Charge {
             return;
         };
         let before = shared.counters.large_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        let max = shared.options.large_bytes_max;
+        let max = shared.sizes.large_bytes_max.get();
         if before >= max && before - self.bytes < max {
             shared.inbox.request(Request::MemoryFreed);
         }

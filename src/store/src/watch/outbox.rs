@@ -12,11 +12,13 @@
 //! Events that a slow client does not read can be taken back ([`Outbox::take_back`]). The watchers read them from
 //! history again when the client reads on.
 
+use super::hub::Shared;
 use super::large_events::Charge;
 use super::payload::{Change, Chunk};
 use super::response::{Events, Response};
-use super::{Options, REVISIONS_PER_RESPONSE, STREAM_SHARE_BYTES};
+use super::{REVISIONS_PER_RESPONSE, STREAM_SHARE_BYTES};
 use parking_lot::Mutex;
+use quorate_room::Ceiling;
 use quorate_types::Revision;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -41,13 +43,13 @@ pub(super) struct Totals {
 #[derive(Debug)]
 pub(super) struct Outbox {
     state: Mutex<State>,
-    bytes_max: usize,
+    bytes_max: Ceiling,
     responses_max: usize,
     requests_max: usize,
-    response_bytes: usize,
+    response_bytes: Ceiling,
     totals: Arc<Totals>,
     /// Limit for the bytes in all outboxes together.
-    total_max: usize,
+    total_max: Ceiling,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +132,8 @@ pub(super) struct Delivery<'a> {
     pub(super) chunk: &'a Arc<Chunk>,
     pub(super) with_prev: bool,
     pub(super) may_split: bool,
+    /// See [`Response::defers_prevs`]. Such events have a response of their own.
+    pub(super) defers_prevs: bool,
     /// The position that the last delivery for this watcher returned.
     pub(super) join: QueuePosition,
 }
@@ -147,19 +151,20 @@ pub(super) enum Popped {
 }
 
 impl Outbox {
-    pub(super) fn new(options: &Options, totals: Arc<Totals>) -> Self {
+    pub(super) fn new(shared: &Shared) -> Self {
+        let Shared { options, sizes, .. } = shared;
         let state = State {
             front: 1, // 0, the default place, is no response
             ..State::default()
         };
         Self {
             state: Mutex::new(state),
-            bytes_max: options.outbox_bytes_max,
+            bytes_max: sizes.outbox_bytes_max.clone(),
             responses_max: options.outbox_responses_max,
             requests_max: options.requests_max,
-            response_bytes: options.response_bytes,
-            totals,
-            total_max: options.outboxes_bytes_max,
+            response_bytes: sizes.response_bytes.clone(),
+            totals: Arc::clone(&shared.counters.totals),
+            total_max: sizes.outboxes_bytes_max.clone(),
         }
     }
 
@@ -189,10 +194,10 @@ impl Outbox {
 
     /// How many bytes may be queued here at the moment.
     fn bytes_max(&self) -> usize {
-        if self.totals.bytes.load(Ordering::Relaxed) < self.total_max {
-            self.bytes_max
+        if self.totals.bytes.load(Ordering::Relaxed) < self.total_max.get() {
+            self.bytes_max.get()
         } else {
-            self.bytes_max.min(STREAM_SHARE_BYTES)
+            self.bytes_max.get().min(STREAM_SHARE_BYTES)
         }
     }
 
@@ -252,6 +257,7 @@ impl Outbox {
             chunk,
             with_prev,
             may_split,
+            defers_prevs,
             join,
         } = delivery;
         let mut guard = self.state.lock();
@@ -275,10 +281,10 @@ impl Outbox {
         let events = chunk.changes.len();
         // Such events join no response, or a steady flow of them would keep it from being sent.
         let lacks_prevs = with_prev && chunk.lacks_prevs();
-        if !lacks_prevs && join.0 >= state.front.max(state.barrier) {
+        if !lacks_prevs && !defers_prevs && join.0 >= state.front.max(state.barrier) {
             let at = usize::try_from(join.0 - state.front).unwrap_or(usize::MAX);
             if let Some(queued) = state.queue.get_mut(at)
-                && queued.wire_bytes + wire_bytes <= self.response_bytes
+                && queued.wire_bytes + wire_bytes <= self.response_bytes.get()
                 && queued.revisions + chunk.revisions <= REVISIONS_PER_RESPONSE
             {
                 debug_assert_eq!(queued.response.watch_id, watch_id);
@@ -302,12 +308,13 @@ impl Outbox {
             let lacking = chunk.changes.iter().filter(|change| change.lacks_prev());
             state.lacking_prevs.extend(lacking.map(Arc::downgrade));
         }
-        let response = Response {
+        let mut response = Response {
             watch_id,
             revision: header,
             events: Events::new(Arc::clone(chunk), with_prev, may_split),
             ..Response::default()
         };
+        response.events.defers_prevs = defers_prevs;
         let queued = Queued {
             bytes,
             wire_bytes,
@@ -315,7 +322,12 @@ impl Outbox {
             revisions: chunk.revisions,
             ..Queued::new(response)
         };
-        Ok(self.push(state, queued))
+        let position = self.push(state, queued);
+        Ok(if defers_prevs {
+            QueuePosition::default()
+        } else {
+            position
+        })
     }
 
     /// True if previous pairs have to be read, and no job does that. The caller must then queue one.
@@ -484,7 +496,7 @@ impl Outbox {
         state.front += dropped.len() as u64;
         state.barrier = state.front + state.queue.len() as u64;
         state.charged = Default::default();
-        state.stall(self.bytes_max / 2);
+        state.stall(self.bytes_max.get() / 2);
         // The stream's task may wait for a response that is gone now.
         let wakers = [state.requester.take(), state.reader.take()];
         drop(guard);

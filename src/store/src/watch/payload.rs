@@ -4,6 +4,7 @@ use super::REVISIONS_PER_RESPONSE;
 use super::history::{History, HistoryError, Peeked};
 use super::large_events::Charge;
 use crate::event::{Event, EventKind};
+use crate::mvcc::SLICE_KEYS;
 use bytes::Bytes;
 use prost::encoding::message;
 use quorate_types::Revision;
@@ -11,7 +12,7 @@ use quorate_types::proto::mvccpb;
 use std::sync::{Arc, OnceLock};
 
 /// `WatchResponse.events`.
-const EVENTS_FIELD: u32 = 11;
+pub(crate) const EVENTS_FIELD: u32 = 11;
 /// Rough size of the field tags, lengths and numbers of an encoded event.
 const FIELDS_BYTES: usize = 48;
 /// Memory of an event, or of a previous pair, beside its key and value: [`Change`] itself, and the overhead of the
@@ -42,6 +43,10 @@ impl Change {
             plain: OnceLock::new(),
             with_prev: OnceLock::new(),
         })
+    }
+
+    pub(super) fn event(&self) -> &Event {
+        &self.event
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -153,18 +158,32 @@ pub(super) fn load_prevs(changes: &[Arc<Change>], history: &dyn History) -> Resu
     Ok(())
 }
 
-/// Takes the previous pairs that are in memory, and the lengths of the others.
-pub(super) fn peek_prevs(changes: &[Arc<Change>], history: &dyn History) {
-    let (lacking, wanted) = lacking_prevs(changes);
-    if wanted.is_empty() {
-        return;
+/// Takes the previous pairs that are in memory, and the lengths of the others. A transaction with so many events that it
+/// exceeds `transaction_bytes_max` gets only lengths, because its response will defer the pairs.
+pub(super) fn peek_prevs(changes: &[Arc<Change>], history: &dyn History, transaction_bytes_max: usize) {
+    let is_large = |changes: &[Arc<Change>]| changes.len() * 2 * EVENT_OVERHEAD > transaction_bytes_max;
+    if !is_large(changes) {
+        return peek_slices(changes, history, true);
     }
-    for (change, peeked) in lacking.into_iter().zip(history.peek_pairs(&wanted)) {
-        match peeked {
-            Peeked::Known(pair) => change.set_prev(pair),
-            Peeked::Stored { value_len } => {
-                let _ = change.stored_prev_len.set(u32::try_from(value_len).unwrap_or(u32::MAX));
-            }
+    for transaction in changes.chunk_by(|a, b| a.revision() == b.revision()) {
+        peek_slices(transaction, history, !is_large(transaction));
+    }
+}
+
+/// In slices, because the lists for a large deletion would take as much memory as its events.
+fn peek_slices(changes: &[Arc<Change>], history: &dyn History, keeps_pairs: bool) {
+    let slices = changes.chunks(SLICE_KEYS).map(lacking_prevs);
+    for (lacking, wanted) in slices.filter(|(lacking, _)| !lacking.is_empty()) {
+        for (change, peeked) in lacking.into_iter().zip(history.peek_pairs(&wanted)) {
+            let value_len = match peeked {
+                Peeked::Known(Some(pair)) if !keeps_pairs => pair.value.len(),
+                Peeked::Stored { value_len } => value_len,
+                Peeked::Known(pair) => {
+                    change.set_prev(pair);
+                    continue;
+                }
+            };
+            let _ = change.stored_prev_len.set(u32::try_from(value_len).unwrap_or(u32::MAX));
         }
     }
 }

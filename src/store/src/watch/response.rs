@@ -2,9 +2,11 @@
 
 use super::large_events::Charge;
 use super::payload::{Change, Chunk};
+use crate::event::Event;
 use bytes::Bytes;
 use prost::Message;
 use quorate_types::proto::etcdserverpb as pb;
+use quorate_types::proto::mvccpb;
 use quorate_types::{Error, Revision, Status};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -45,6 +47,8 @@ pub(super) struct Events {
     pub(super) with_prev: bool,
     /// Whether the client accepts fragments.
     pub(super) may_split: bool,
+    /// See [`Response::defers_prevs`]. There is only one chunk then, and `with_prev` is false.
+    pub(super) defers_prevs: bool,
 }
 
 impl Events {
@@ -54,6 +58,7 @@ impl Events {
             more: Vec::new(),
             with_prev,
             may_split,
+            defers_prevs: false,
         }
     }
 
@@ -160,6 +165,36 @@ impl Response {
         self.events.len()
     }
 
+    /// Whether the events lack their previous pairs, because those are too large. Such a response must be encoded by
+    /// [`crate::Store::watch_messages`].
+    pub fn defers_prevs(&self) -> bool {
+        self.events.defers_prevs
+    }
+
+    pub(crate) fn first_revision(&self) -> Revision {
+        self.events.first_revision().unwrap_or_default()
+    }
+
+    /// An event of a response that defers its previous pairs, also as a message.
+    pub(crate) fn event(&self, at: usize) -> (mvccpb::Event, &Event) {
+        let change = &self.events.first.as_ref().expect("the response has events").changes[at];
+        (change.to_message(false), change.event())
+    }
+
+    /// The size that the events of one message should stay below.
+    pub(crate) fn events_bytes_max(&self, fragment_bytes: usize) -> usize {
+        if self.events.may_split {
+            fragment_bytes.saturating_sub(self.head_max())
+        } else {
+            usize::MAX
+        }
+    }
+
+    pub(crate) fn encode_head(&self, header: &Header, fragment: bool) -> Bytes {
+        let head = self.head(header);
+        pb::WatchResponse { fragment, ..head }.encode_to_vec().into()
+    }
+
     fn head(&self, header: &Header) -> pb::WatchResponse {
         pb::WatchResponse {
             header: Some(pb::ResponseHeader {
@@ -212,7 +247,10 @@ impl Response {
 
     /// Whether the response is too large and its client accepts fragments.
     pub(super) fn must_split(&self, limit: usize) -> bool {
-        self.events.may_split && self.events.len() > 1 && self.head_max() + self.events_encoded_len() >= limit
+        self.events.may_split
+            && !self.defers_prevs()
+            && self.events.len() > 1
+            && self.head_max() + self.events_encoded_len() >= limit
     }
 
     /// Maximum size of the fields before the events. The ids and the term are not known here, so they count with their

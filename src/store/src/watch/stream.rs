@@ -28,7 +28,7 @@ pub struct WatchStream {
 
 impl WatchStream {
     pub(super) fn open(shared: &Arc<Shared>) -> Self {
-        let outbox = Arc::new(Outbox::new(&shared.options, Arc::clone(&shared.counters.totals)));
+        let outbox = Arc::new(Outbox::new(shared));
         Self {
             shared: Arc::clone(shared),
             id: shared.inbox.open(Arc::clone(&outbox)),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message;
 use quorate_store::backend::{self, Applied};
-use quorate_store::command::{Command, Outcome};
+use quorate_store::command::{Command, Outcome, Reply};
 use quorate_store::event::EventBatch;
 use quorate_store::watch::History;
 use quorate_store::{Applier, Error, EventSink, Options, Origin, Store};
@@ -44,6 +44,8 @@ fn open(path: &Path, events: &Events) -> (Store, Applier) {
         },
         // Small, so that values come from the cache, from pending rows and from the file.
         value_cache_bytes: 16 << 10,
+        // About one pair, so that responses are of both kinds.
+        whole_response_bytes: 200,
         background_compaction: false,
         ..Options::default()
     };
@@ -169,6 +171,11 @@ impl Run {
             .apply_once(at, origin, with_waiter, commands, &mut outcomes)
             .unwrap();
         assert!(fresh || outcomes.is_empty());
+        for outcome in &mut outcomes {
+            if let Ok(Reply::Large(large)) = &outcome.result {
+                outcome.result = Ok(self.store().whole_reply(large).unwrap());
+            }
+        }
         fresh.then_some(outcomes)
     }
 

@@ -17,7 +17,7 @@ use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use http::HeaderMap;
 use parking_lot::Mutex;
-use quorate_edge::rpc::{CallContext, CallRecord, ClientApi, Method, PieceFuture, ReplyBody};
+use quorate_edge::rpc::{CallContext, CallRecord, ClientApi, Method, PieceFuture, PrepareFuture, ReplyBody};
 use quorate_raft::proposer::Progress;
 use quorate_raft::read_index::{Barrier, Passed};
 use quorate_types::{Code, Status};
@@ -456,6 +456,17 @@ impl ReplyBody for TimedBody {
 
     fn held(&self) -> usize {
         self.body.held()
+    }
+
+    fn prepare(&mut self) -> Option<PrepareFuture<'_>> {
+        let prepared = self.body.prepare()?;
+        let record = &self.record;
+        Some(Box::pin(async move {
+            record.lap(Step::Send);
+            let result = prepared.await;
+            record.lap(Step::Read);
+            result
+        }))
     }
 
     fn next(&mut self) -> PieceFuture<'_> {

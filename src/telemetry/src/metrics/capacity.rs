@@ -1,5 +1,6 @@
 //! Metrics of what the member may use, so that an alert needs no exporter on its host: its volumes and its memory.
 
+use parking_lot::Mutex;
 use quorate_runtime::memory_plan::{self, Limit};
 use quorate_runtime::metrics::{Kind, Page, Source, labels};
 use std::path::PathBuf;
@@ -9,14 +10,19 @@ use quorate_config::Config;
 pub struct Capacity {
     /// Each with the value of its label.
     directories: Vec<(&'static str, PathBuf)>,
-    memory: Limit,
+    memory: Mutex<Limit>,
 }
 
 impl Capacity {
     pub fn new(config: &Config, memory: Limit) -> Self {
         let mut directories = vec![("data", config.data_dir.clone())];
         directories.extend(config.wal_dir.clone().map(|path| ("wal", path)));
+        let memory = Mutex::new(memory);
         Self { directories, memory }
+    }
+
+    pub fn set_memory(&self, limit: Limit) {
+        *self.memory.lock() = limit;
     }
 
     fn write_volumes(&self, page: &mut Page) {
@@ -51,12 +57,13 @@ impl Capacity {
 impl Source for Capacity {
     fn write(&self, page: &mut Page) {
         self.write_volumes(page);
-        if self.memory.source != memory_plan::Source::Unknown {
+        let memory = *self.memory.lock();
+        if memory.source != memory_plan::Source::Unknown {
             page.single(
                 "quorate_memory_limit_bytes",
                 "Memory that the process may use.",
                 Kind::Gauge,
-                self.memory.bytes as f64,
+                memory.bytes as f64,
             );
         }
     }

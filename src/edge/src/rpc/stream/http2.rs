@@ -22,8 +22,8 @@ use crate::rpc::connection_state::{ConnectionState, HeaderCharge};
 use crate::rpc::framing::MessageReader;
 use crate::rpc::payload::{PREFIX_LEN, Payload};
 use crate::rpc::send::{Abandoned, CHUNK_BYTES, poll_room};
-use crate::rpc::slow_readers::PaceLimits;
-use crate::rpc::{Api, CallContext, Kind, Method, admit, resumable, trailers};
+use crate::rpc::slow_readers::{Pace, PaceLimits};
+use crate::rpc::{Api, CallContext, Kind, Method, ReplyBody, admit, resumable, trailers};
 
 /// Estimated memory that a stream takes beyond that of a unary call.
 const STREAM_BYTES: usize = 2 << 10;
@@ -65,7 +65,8 @@ impl Sink {
     pub(super) async fn send(&self, message: Message) -> Result<(), Status> {
         let len = message.len();
         let payload = Payload::message(message).map_err(|_| Status::new(Code::Internal, "reply is too long"))?;
-        self.send_payload(payload).await?;
+        self.check_between_messages()?;
+        self.send_part(payload, false).await?;
         self.conn.observer.sent(self.method, 1, len);
         Ok(())
     }
@@ -73,18 +74,45 @@ impl Sink {
     pub(super) async fn send_framed(&self, segments: Vec<Bytes>, count: usize) -> Result<(), Status> {
         let payload = Payload::segments(segments);
         let len = payload.remaining() - count * PREFIX_LEN;
-        self.send_payload(payload).await?;
+        self.check_between_messages()?;
+        self.send_part(payload, false).await?;
         self.conn.observer.sent(self.method, count, len);
         Ok(())
     }
 
-    async fn send_payload(&self, mut rest: Payload) -> Result<(), Status> {
+    pub(super) async fn send_body(&self, mut body: Box<dyn ReplyBody>) -> Result<(), Status> {
+        let total = body.len();
+        let too_long = |_| Status::new(Code::ResourceExhausted, "reply is longer than a message can be");
+        let mismatched = || Status::new(Code::Internal, "a message does not have its announced length");
+        let prefix = Payload::first_piece(total, Bytes::new()).map_err(too_long)?;
+        let mut pace = Pace::new(self.conn.pace);
+        self.check_between_messages()?;
+        pace.keep(self.send_part(prefix, total > 0)).await??;
+        let mut left = total;
+        while left > 0 {
+            pace.keep(self.ready()).await??;
+            let piece = body.next().await.ok_or_else(mismatched)??;
+            let len = piece.len();
+            left = left.checked_sub(len).ok_or_else(mismatched)?;
+            pace.keep(self.send_part(Payload::bytes(piece), left > 0)).await??;
+            pace.sent(len);
+        }
+        self.conn.observer.sent(self.method, 1, total);
+        Ok(())
+    }
+
+    fn check_between_messages(&self) -> Result<(), Status> {
         if self.half.state.lock().mid_message {
             return Err(Status::new(
                 Code::Internal,
                 "an earlier message of this call was sent in part only",
             ));
         }
+        Ok(())
+    }
+
+    /// `more`: the message goes on after these bytes.
+    async fn send_part(&self, mut rest: Payload, more: bool) -> Result<(), Status> {
         while rest.has_remaining() {
             let room = self.room(rest.remaining()).await?;
             let piece = room.min(rest.remaining()).min(CHUNK_BYTES);
@@ -92,7 +120,7 @@ impl Sink {
             let lease = self.conn.lease(piece).await.ok_or(Error::CallerCanceled)?;
             unused.0 = None;
             let part = rest.split_front(piece).leased(lease);
-            self.half.send(part, rest.has_remaining())?;
+            self.half.send(part, more || rest.has_remaining())?;
         }
         Ok(())
     }

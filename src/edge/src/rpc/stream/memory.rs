@@ -9,15 +9,15 @@ use quorate_types::{Code, Error, Status};
 use tokio::sync::mpsc;
 
 use super::{Incoming, Message, Outgoing};
-use crate::rpc::Limits;
 use crate::rpc::payload::{PREFIX_LEN, Payload};
 use crate::rpc::slow_readers::PaceLimits;
+use crate::rpc::{Limits, Reply, ReplyBody};
 
 /// Passes the client's messages to the handler. Dropping it closes the client's side.
 pub struct Requests(mpsc::Sender<Bytes>);
 
 /// Yields the handler's messages. Dropping it tells the handler that the client has disconnected.
-pub struct Replies(mpsc::Receiver<Vec<Bytes>>);
+pub struct Replies(mpsc::Receiver<Reply>);
 
 /// Both sides of one call. In each direction, up to `messages_max` messages wait for the other side.
 pub fn call(messages_max: usize, limits: &Limits) -> (Requests, Replies, Incoming, Outgoing) {
@@ -45,9 +45,9 @@ impl Requests {
 }
 
 impl Replies {
-    /// The segments of the next message, or `None` once the handler has dropped its [`Outgoing`]. They are not joined,
+    /// The next message, or `None` once the handler has dropped its [`Outgoing`]. Its segments are not joined,
     /// because all watchers of an event share its bytes.
-    pub async fn message(&mut self) -> Option<Vec<Bytes>> {
+    pub async fn message(&mut self) -> Option<Reply> {
         self.0.recv().await
     }
 }
@@ -61,7 +61,7 @@ impl Source {
 }
 
 pub(super) struct Sink {
-    messages: mpsc::Sender<Vec<Bytes>>,
+    messages: mpsc::Sender<Reply>,
     pace: PaceLimits,
 }
 
@@ -71,7 +71,11 @@ impl Sink {
             Message::One(bytes) => vec![bytes],
             Message::Segments(segments) => segments,
         };
-        self.messages.send(message).await.map_err(canceled)
+        self.messages.send(Reply::Segments(message)).await.map_err(canceled)
+    }
+
+    pub(super) async fn send_body(&self, body: Box<dyn ReplyBody>) -> Result<(), Status> {
+        self.messages.send(Reply::Body(body)).await.map_err(canceled)
     }
 
     /// Removes the prefixes.
@@ -87,7 +91,7 @@ impl Sink {
                 return Err(cut_off());
             }
             let message = rest.split_front(len).into_segments();
-            self.messages.send(message).await.map_err(canceled)?;
+            self.messages.send(Reply::Segments(message)).await.map_err(canceled)?;
         }
         Ok(())
     }
@@ -120,6 +124,13 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
+    fn joined(reply: Option<Reply>) -> Vec<u8> {
+        match reply {
+            Some(Reply::Segments(segments)) => segments.concat(),
+            _ => panic!("no whole message"),
+        }
+    }
+
     fn framed(message: &[u8]) -> Bytes {
         [&[0][..], &(message.len() as u32).to_be_bytes(), message]
             .concat()
@@ -148,9 +159,9 @@ mod tests {
         outgoing.send_framed(segments, 3).await.unwrap();
         drop(outgoing);
         for message in ["response", "one", "", "three"] {
-            assert_eq!(replies.message().await.unwrap().concat(), message.as_bytes());
+            assert_eq!(joined(replies.message().await), message.as_bytes());
         }
-        assert_eq!(replies.message().await, None);
+        assert!(replies.message().await.is_none());
     }
 
     #[tokio::test]
@@ -160,7 +171,7 @@ mod tests {
         outgoing.send(Bytes::from_static(b"first")).await.unwrap();
         assert!(outgoing.ready().now_or_never().is_none());
         assert!(outgoing.send(Bytes::from_static(b"second")).now_or_never().is_none());
-        assert_eq!(replies.message().await.unwrap(), ["first"]);
+        assert_eq!(joined(replies.message().await), b"first");
         outgoing.ready().await.unwrap();
         drop(replies);
         assert_eq!(outgoing.ready().await.unwrap_err().code, Code::Canceled);

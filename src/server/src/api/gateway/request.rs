@@ -56,7 +56,7 @@ impl Decoder<'_> {
     fn decode(&self, mut message: Received) -> Result<Decoded, Error> {
         if !message.bytes.is_empty() {
             // An operation of a transaction is two nested messages.
-            let nested_max = self.ticket.limits().elements_max.saturating_mul(2);
+            let nested_max = self.ticket.elements_max().saturating_mul(2);
             message.bytes = read(self.input, &message.bytes, nested_max)
                 .map_err(Error::Invalid)?
                 .into();

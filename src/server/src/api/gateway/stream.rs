@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use quorate_edge::admission::Ticket;
 use quorate_edge::http::RequestBody;
-use quorate_edge::rpc::Kind;
 use quorate_edge::rpc::local::CallMetrics;
 use quorate_edge::rpc::stream::memory::{self as in_memory, Replies, Requests};
+use quorate_edge::rpc::{Kind, Reply, ReplyBody};
 use quorate_types::schema::Message;
 use quorate_types::{Code, Error, Status};
 
@@ -16,6 +16,9 @@ use super::{Call, Gateway, PART_BYTES};
 
 /// The line of a message up to this length needs no reserved memory.
 const SMALL_BYTES: usize = 2 << 10;
+
+const LINE_START: &[u8] = b"{\"result\":";
+const LINE_END: &[u8] = b"}\n";
 
 impl Gateway {
     pub(super) async fn stream(&self, call: Call, body: RequestBody, feed: BodySender) -> Result<(), Status> {
@@ -52,12 +55,49 @@ impl Gateway {
     ) -> Result<(), Status> {
         let too_slow = |_| Status::new(Code::DeadlineExceeded, "the response was read too slowly");
         while let Some(message) = replies.message().await {
-            counted.sent(length(&message));
+            counted.sent(message.len());
             let room = tokio::time::timeout(self.0.rpc.limits().stall_deadline, feed.ready());
             room.await.map_err(too_slow)??;
-            feed.send(line(call.of.output, &message, &call.ticket).await?).await?;
+            let (of, ticket) = (call.of.output, &call.ticket);
+            let line = match message {
+                Reply::Message(message) => line(of, &[message], ticket).await?,
+                Reply::Segments(segments) => line(of, &segments, ticket).await?,
+                Reply::Body(body) => Box::pin(self.long_line(call, body, feed)).await?,
+            };
+            feed.send(line).await?;
         }
         Ok(())
+    }
+
+    /// Returns the line of a message that is produced piece by piece. If the memory can't hold it as one [chunk](line),
+    /// this sends all but its end.
+    async fn long_line(&self, call: &Call, mut body: Box<dyn ReplyBody>, feed: &BodySender) -> Result<Bytes, Status> {
+        let len = body.len();
+        let mut memory = None;
+        let mut text = LINE_START.to_vec();
+        if len <= call.ticket.process_bytes() / 4 {
+            memory = Some(call.ticket.connection().reserve_response(2 * len).await);
+            text.reserve(2 * len);
+        }
+        let mut writer = Writer::new(call.of.output, len);
+        let mut pace = self.0.rpc.pace();
+        while let Some(piece) = body.next().await {
+            for part in piece?.chunks(PART_BYTES) {
+                if memory.is_none() && text.len() >= PART_BYTES {
+                    pace.sent(text.len());
+                    pace.keep(feed.send(std::mem::take(&mut text).into())).await??;
+                }
+                writer.write(part, &mut text)?;
+            }
+        }
+        if !writer.is_done() {
+            return Err(Malformed.into());
+        }
+        text.extend_from_slice(LINE_END);
+        Ok(match memory {
+            Some(memory) => memory.attach(text),
+            None => text.into(),
+        })
     }
 }
 
@@ -105,14 +145,14 @@ fn write_line(
 ) -> Result<Vec<u8>, Malformed> {
     let mut writer = Writer::new(of, length(message));
     let mut text = Vec::with_capacity(capacity);
-    text.extend_from_slice(b"{\"result\":");
+    text.extend_from_slice(LINE_START);
     // An empty message has no part.
     writer.write(&[], &mut text)?;
     for part in message.iter().flat_map(|segment| segment.chunks(PART_BYTES)) {
         writer.write(part, &mut text)?;
         after_part(&mut text);
     }
-    text.extend_from_slice(b"}\n");
+    text.extend_from_slice(LINE_END);
     writer.is_done().then_some(text).ok_or(Malformed)
 }
 

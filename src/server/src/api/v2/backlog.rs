@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_room::Ceiling;
 use quorate_store::tables::v2::event::Event;
 use quorate_store::tables::v2::json;
 
@@ -60,7 +61,7 @@ pub struct Backlog {
     /// By ascending index.
     notices: Mutex<VecDeque<(u64, Weak<SharedEvent>)>>,
     bytes: Arc<AtomicUsize>,
-    bytes_max: usize,
+    pub(super) bytes_max: Ceiling,
 }
 
 impl Backlog {
@@ -68,14 +69,14 @@ impl Backlog {
         Self {
             notices: Mutex::default(),
             bytes: Arc::default(),
-            bytes_max,
+            bytes_max: Ceiling::new(bytes_max),
         }
     }
 
     /// The shared form of an event. Clients that read the same event from the history share it.
     pub fn notice(&self, event: &Arc<Event>) -> Arc<SharedEvent> {
         let mut notices = self.notices.lock();
-        while self.bytes.load(Ordering::Relaxed) > self.bytes_max
+        while self.bytes.load(Ordering::Relaxed) > self.bytes_max.get()
             && notices.front().is_some_and(|(index, _)| *index < event.index)
         {
             if let Some(oldest) = notices.pop_front().and_then(|(_, notice)| notice.upgrade()) {

@@ -28,7 +28,7 @@ pub async fn read_form(headers: &HeaderMap, body: RequestBody) -> Result<Receive
         return Ok(Received::default());
     }
     // A value is copied into its command, the log, the tree and the response.
-    let limit = FORM_BYTES_MAX.min(body.ticket().limits().body_bytes / 3 * 2);
+    let limit = FORM_BYTES_MAX.min(body.ticket().body_bytes_max() / 3 * 2);
     body.collect(limit).await.map_err(|refusal| {
         let text = match refusal {
             admission::Refusal::TooLarge { limit: FORM_BYTES_MAX } => "http: POST too large".to_owned(),

@@ -102,7 +102,7 @@ impl V2 {
         };
         body.ticket()
             .authenticate(granted.as_ref().map(drop).ok_or(Error::PermissionDenied.into()));
-        let escaped_bytes_max = body.ticket().limits().body_bytes;
+        let escaped_bytes_max = body.ticket().body_bytes_max();
         let mut form = match head.method {
             Method::DELETE => Received::default(),
             _ => waiting(Step::Arrival, pin!(read_form(&head.headers, body))).await?,

@@ -132,6 +132,11 @@ impl Waiting {
 }
 
 impl Waiters {
+    /// Changes the memory for events that clients have yet to read.
+    pub fn limit_backlog(&self, bytes: usize) {
+        self.backlog.bytes_max.set(bytes);
+    }
+
     /// `bytes_max` limits the events that clients have yet to read.
     pub fn new(bytes_max: usize) -> Self {
         Self {

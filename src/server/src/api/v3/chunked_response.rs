@@ -1,19 +1,18 @@
 //! Responses that are sent piece by piece. A gRPC message starts with its length. The store knows the length of a range
 //! from its index alone, so it can read the values later, as the client takes them.
 
+use super::deferred_piece::{DeferredPiece, SLICE_BYTES, Source};
 use super::mismatched;
 use super::range_pieces::{PieceSize, RangePieces};
 use crate::member::Member;
 use crate::readers::Readers;
 use bytes::{Bytes, BytesMut};
-use quorate_edge::rpc::{PieceFuture, Reply, ReplyBody};
-use quorate_runtime::memory_budget::{Budget, Reserved};
-use quorate_store::RangeResult;
+use quorate_edge::rpc::{PieceFuture, PrepareFuture, Reply, ReplyBody};
+use quorate_room::Charge;
+use quorate_store::{EventsPiece, RangeResult};
 use quorate_types::Status;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio_util::task::AbortOnDropHandle;
 
 /// Responses up to this size are assembled at once; larger ones are sent in pieces. The limit leaves 1024 bytes for
 /// everything around the pairs, so that a response that holds a View is always assembled at once.
@@ -26,40 +25,32 @@ const PIECE_SIZE: PieceSize = PieceSize {
     ahead_bytes_max: 256 << 10,
 };
 
-/// If long values make the pieces larger than this, a response waits for the memory of one.
-const UNRESERVED_BYTES_MAX: usize = PIECE_SIZE.ahead_bytes_max;
-
-/// It reserves at most this much, because a value may be longer than the whole budget.
-const RESERVED_BYTES_MAX: usize = 4 << 20;
-
-/// That reservation ends after this time, or a few slow clients would keep all others waiting.
-const RESERVED_TIME_MAX: Duration = Duration::from_millis(500);
-
 /// A message under construction: finished bytes, and ranges whose pairs are read later.
 pub struct ChunkedResponse {
     parts: VecDeque<Part>,
     len: usize,
     readers: Arc<Readers>,
-    held: Option<Reserved>,
-    /// The task that holds the memory of a large piece.
-    piece_memory: Option<AbortOnDropHandle<()>>,
+    held: Option<Charge>,
+    /// The whole message without its pairs, if the audit log needs more than the first part.
+    pub outline: Option<Vec<u8>>,
 }
 
 enum Part {
     Bytes(Bytes),
     /// The response, and how many of its bytes remain to be sent.
     Pairs(Box<RangePieces>, usize),
+    Deferred(Box<DeferredPiece>),
 }
 
 impl ChunkedResponse {
     /// `held` is the memory reserved for the responses.
-    pub fn new(member: &Member, held: Option<Reserved>) -> Self {
+    pub fn new(member: &Member, held: Option<Charge>) -> Self {
         Self {
             parts: VecDeque::new(),
             len: 0,
             readers: member.readers.clone(),
             held,
-            piece_memory: None,
+            outline: None,
         }
     }
 
@@ -80,19 +71,15 @@ impl ChunkedResponse {
         }
     }
 
+    pub fn push_events(&mut self, events: EventsPiece) {
+        self.len += events.encoded_len();
+        let piece = DeferredPiece::new(Source::Events(events));
+        self.parts.push_back(Part::Deferred(Box::new(piece)));
+    }
+
     /// Returns a small message whole, and a large one as a body that is produced as the client takes it.
-    pub async fn reply(mut self, memory: &Budget) -> Result<Reply, Status> {
+    pub async fn reply(mut self) -> Result<Reply, Status> {
         if self.len > WHOLE_BYTES {
-            // The first piece stands for all, because a body that has begun can no longer end with a clear refusal.
-            let piece_bytes = self.first_piece_len();
-            if piece_bytes > UNRESERVED_BYTES_MAX {
-                let reserved = memory.reserve(piece_bytes.min(RESERVED_BYTES_MAX)).await?;
-                let holding = tokio::spawn(async move {
-                    tokio::time::sleep(RESERVED_TIME_MAX).await;
-                    drop(reserved);
-                });
-                self.piece_memory = Some(AbortOnDropHandle::new(holding));
-            }
             return Ok(Reply::Body(Box::new(self)));
         }
         let mut message = BytesMut::with_capacity(self.len);
@@ -102,22 +89,37 @@ impl ChunkedResponse {
         Ok(Reply::Message(message.freeze()))
     }
 
-    fn first_piece_len(&mut self) -> usize {
-        let of_pairs = |part: &mut Part| match part {
-            Part::Bytes(_) => None,
-            Part::Pairs(pairs, _) => Some(pairs.next_len(PIECE_SIZE)),
-        };
-        self.parts.iter_mut().find_map(of_pairs).unwrap_or(0)
+    /// Gives the next pair a part of its own if its value is large.
+    fn split_off_large(&mut self) -> Result<(), Status> {
+        if let Some(Part::Pairs(pairs, left)) = self.parts.front_mut()
+            && *left > SLICE_BYTES
+            && let Some(large) = pairs.take_large(&self.readers, PIECE_SIZE, SLICE_BYTES)?
+        {
+            let large = DeferredPiece::new(Source::Pairs(large));
+            *left = left.checked_sub(large.bytes_left()).ok_or_else(mismatched)?;
+            if *left == 0 {
+                self.parts.pop_front();
+            }
+            self.parts.push_front(Part::Deferred(Box::new(large)));
+        }
+        Ok(())
     }
 
     async fn piece(&mut self) -> Result<Option<Bytes>, Status> {
+        self.split_off_large()?;
         let (mut pairs, left) = match self.parts.pop_front() {
             None => {
                 self.held = None;
-                self.piece_memory = None;
                 return Ok(None);
             }
             Some(Part::Bytes(bytes)) => return Ok(Some(bytes)),
+            Some(Part::Deferred(mut piece)) => {
+                let slice = Box::pin(piece.next_slice(&self.readers)).await?;
+                if piece.bytes_left() > 0 {
+                    self.parts.push_front(Part::Deferred(piece));
+                }
+                return Ok(Some(slice));
+            }
             Some(Part::Pairs(pairs, left)) => (pairs, left),
         };
         let bytes = pairs.next(&self.readers, PIECE_SIZE).await?.ok_or_else(mismatched)?;
@@ -135,8 +137,9 @@ impl ReplyBody for ChunkedResponse {
     }
 
     fn head(&self) -> &[u8] {
-        match self.parts.front() {
-            Some(Part::Bytes(bytes)) => bytes,
+        match (&self.outline, self.parts.front()) {
+            (Some(outline), _) => outline,
+            (None, Some(Part::Bytes(bytes))) => bytes,
             _ => &[],
         }
     }
@@ -145,8 +148,19 @@ impl ReplyBody for ChunkedResponse {
         let held = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len(),
             Part::Pairs(pairs, _) => pairs.result.memory(),
+            Part::Deferred(_) => 0,
         };
         self.parts.iter().map(held).sum()
+    }
+
+    fn prepare(&mut self) -> Option<PrepareFuture<'_>> {
+        if let Err(status) = self.split_off_large() {
+            return Some(Box::pin(std::future::ready(Err(status))));
+        }
+        match self.parts.front_mut()? {
+            Part::Deferred(piece) => Some(Box::pin(piece.load(&self.readers))),
+            Part::Bytes(_) | Part::Pairs(..) => None,
+        }
     }
 
     fn next(&mut self) -> PieceFuture<'_> {

@@ -79,7 +79,7 @@ mod tests {
         let following = tokio::spawn(follow(serving.subscribe(), outgoing));
         let mut next = async || {
             let message = replies.message().await.unwrap();
-            pb::HealthCheckResponse::decode(&*message.concat()).unwrap().status()
+            pb::HealthCheckResponse::decode(message.head()).unwrap().status()
         };
         assert_eq!(next().await, ServingStatus::Serving);
         serving.send_replace(true);

@@ -37,7 +37,7 @@ async fn renew_all(
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
     let counts = &member.counts;
-    let mut incoming = ReadAhead::new(incoming, Some(&member.keepalive_bytes));
+    let mut incoming = ReadAhead::new(incoming, Some(&member.keepalives));
     loop {
         let received = incoming.batch().await;
         let received = received.inspect_err(|error| counts.receive_failed(StreamApi::LeaseKeepAlive, error));

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
-use quorate_runtime::memory_budget::Reserved;
+use quorate_room::Charge;
 use quorate_store::command::Principal;
 use quorate_store::{RangeResult, ReadPace, Selection, validate};
 use quorate_telemetry::activity::scope;
@@ -39,7 +39,7 @@ pub async fn range(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
     let (result, held) = selected?;
     let mut parts = ChunkedResponse::new(member, held);
     push_range(&mut parts, result, |result| member.header(result.revision));
-    parts.reply(&member.memory).await
+    parts.reply().await
 }
 
 /// Runs a range read, behind a read barrier unless it is serializable.
@@ -48,7 +48,7 @@ async fn linearized(
     caller: Caller<'_>,
     request: pb::RangeRequest,
     taken: ReadPace,
-) -> Result<(RangeResult, Option<Reserved>), Status> {
+) -> Result<(RangeResult, Option<Charge>), Status> {
     if !request.serializable {
         fence::linearize(member, caller.metadata()).await?;
     }
@@ -78,7 +78,7 @@ fn encode_header(header: &pb::ResponseHeader) -> BytesMut {
 }
 
 /// The fields after the pairs.
-fn encode_tail(result: &RangeResult) -> BytesMut {
+pub fn encode_tail(result: &RangeResult) -> BytesMut {
     let mut tail = BytesMut::with_capacity(16);
     if result.more {
         prost::encoding::bool::encode(3, &result.more, &mut tail);
@@ -89,7 +89,7 @@ fn encode_tail(result: &RangeResult) -> BytesMut {
     tail
 }
 
-fn encode_field(number: u32, len: usize, out: &mut BytesMut) {
+pub fn encode_field(number: u32, len: usize, out: &mut BytesMut) {
     encode_key(number, WireType::LengthDelimited, out);
     encode_varint(len as u64, out);
 }
@@ -100,7 +100,7 @@ async fn select(
     member: &Arc<Member>,
     request: pb::RangeRequest,
     taken: ReadPace,
-) -> Result<(RangeResult, Option<Reserved>), Status> {
+) -> Result<(RangeResult, Option<Charge>), Status> {
     match member.store.select(&request, taken)? {
         Selection::Done(result) => {
             let held = reserve(member, result.memory()).await?;
@@ -145,10 +145,10 @@ async fn in_slot<T: Send + 'static>(
 }
 
 /// Reserves memory for a response that is held until the client has read it.
-async fn reserve(member: &Arc<Member>, bytes: usize) -> Result<Option<Reserved>, Status> {
+pub async fn reserve(member: &Arc<Member>, bytes: usize) -> Result<Option<Charge>, Status> {
     match bytes {
         small if small <= WHOLE_BYTES => Ok(None),
-        large => member.memory.reserve(large).await.map(Some),
+        large => member.reserve_response(large).await.map(Some),
     }
 }
 
@@ -190,7 +190,7 @@ pub async fn read_only_txn(
     for range in result.ranges {
         push_response_op(&mut parts, range);
     }
-    parts.reply(&member.memory).await
+    parts.reply().await
 }
 
 /// Reads a few pairs of each range, all at one revision.

@@ -5,10 +5,10 @@
 
 use crate::readers::{Read, Readers};
 use bytes::Bytes;
-use quorate_store::{Piece, RangeResult};
+use quorate_room::Charge;
+use quorate_store::{DetachedPiece, Piece, RangeResult};
 use quorate_types::Status;
 use std::collections::VecDeque;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// Half of the readers of a large member, so that one list leaves threads for gets.
 const PIECES_AHEAD_MAX: usize = 7;
@@ -33,13 +33,13 @@ pub struct RangePieces {
 struct Ahead {
     encoding: Encoding,
     len: usize,
-    memory: OwnedSemaphorePermit,
+    memory: Charge,
 }
 
 /// Bytes that keep their memory reserved.
 struct Held {
     bytes: Bytes,
-    _memory: OwnedSemaphorePermit,
+    _memory: Charge,
 }
 
 impl AsRef<[u8]> for Held {
@@ -73,6 +73,23 @@ impl RangePieces {
         }
         self.unread = self.take_unread(size);
         self.unread.as_ref().map_or(0, Piece::encoded_len)
+    }
+
+    /// Takes the next piece if it exceeds `bytes_max` and has no memory yet. The caller then encodes it.
+    pub fn take_large(
+        &mut self,
+        readers: &Readers,
+        size: PieceSize,
+        bytes_max: usize,
+    ) -> Result<Option<DetachedPiece>, Status> {
+        if !self.ahead.is_empty() || self.next_len(size) <= bytes_max {
+            return Ok(None);
+        }
+        let large = self.unread.take().map(|piece| self.result.detach(piece));
+        if large.as_ref().is_some_and(|large| large.piece().reads() > 0) {
+            self.read_ahead(readers, size)?;
+        }
+        Ok(large)
     }
 
     /// The next `kvs` fields. `size` holds for the pieces that are not chosen yet.
@@ -113,16 +130,16 @@ impl RangePieces {
     fn read_ahead(&mut self, readers: &Readers, size: PieceSize) -> Result<(), Status> {
         let bytes_max = size
             .ahead_bytes_max
-            .min(readers.free_ahead() / PIECES_AHEAD_MAX)
+            .min(readers.read_ahead.free() / PIECES_AHEAD_MAX)
             .max(size.bytes_max);
         let size = PieceSize { bytes_max, ..size };
         while self.ahead.len() < PIECES_AHEAD_MAX
             // A piece takes memory as soon as it is chosen.
-            && readers.free_ahead() >= size.bytes_max
+            && readers.read_ahead.free() >= size.bytes_max
             && let Some(piece) = self.take_unread(size)
         {
             let len = piece.encoded_len();
-            let Some(memory) = readers.reserve_ahead(len) else {
+            let Some(memory) = readers.read_ahead.try_charge(len) else {
                 self.unread = Some(piece);
                 break;
             };

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_edge::rpc::Incoming;
+use quorate_room::{Account, Charge};
 use quorate_types::Status;
 use std::pin::Pin;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Each batch may take this much memory, which is about 100 keepalives. It grows in steps of the same size.
 const STEP_BYTES: usize = 8 << 10;
@@ -25,8 +25,8 @@ const MESSAGE_BYTES_MAX: usize = 1 << 10;
 pub struct ReadAhead<'a> {
     incoming: Incoming,
     /// Bytes that the batches of all streams may take beyond their first step.
-    budget: Option<&'a Semaphore>,
-    next: Batch<'a>,
+    budget: Option<&'a Account>,
+    next: Batch,
     /// The handler's batch or the next one has a long message.
     holds_long_message: bool,
     /// How the client's side has ended, after the messages of `next`.
@@ -35,14 +35,14 @@ pub struct ReadAhead<'a> {
 
 /// Messages that had all arrived before the handler got the first one. Their memory is reserved until this is dropped.
 #[derive(Default)]
-pub struct Batch<'a> {
+pub struct Batch {
     pub messages: Vec<Bytes>,
     bytes: usize,
-    steps: Vec<SemaphorePermit<'a>>,
+    steps: Vec<Charge>,
 }
 
 impl<'a> ReadAhead<'a> {
-    pub fn new(incoming: Incoming, budget: Option<&'a Semaphore>) -> Self {
+    pub fn new(incoming: Incoming, budget: Option<&'a Account>) -> Self {
         Self {
             incoming,
             budget,
@@ -54,7 +54,7 @@ impl<'a> ReadAhead<'a> {
 
     /// Waits for a message, and returns it with those that have arrived behind it. `None`: the client has closed its
     /// side.
-    pub async fn batch(&mut self) -> Result<Option<Batch<'a>>, Status> {
+    pub async fn batch(&mut self) -> Result<Option<Batch>, Status> {
         if self.next.messages.is_empty() && self.end.is_none() {
             self.read_one().await;
         }
@@ -88,7 +88,7 @@ impl<'a> ReadAhead<'a> {
             return true;
         }
         let budget = self.budget.filter(|_| room < BATCH_BYTES_MAX);
-        let Some(Ok(step)) = budget.map(|budget| budget.try_acquire_many(STEP_BYTES as u32)) else {
+        let Some(step) = budget.and_then(|budget| budget.try_charge(STEP_BYTES)) else {
             return false;
         };
         self.next.steps.push(step);

@@ -149,7 +149,7 @@ pub async fn follow(
 ) -> Result<(), Status> {
     let request = FollowRequest::decode(message).map_err(transport::bad_stream_message)?;
     let principal = access::admit(member, caller, Method::ReplicationFollow, &request).await?;
-    let _held = member.memory.reserve(HELD_BYTES).await?;
+    let _held = member.reserve_response(HELD_BYTES).await?;
     let start = match request.after_revision {
         _ if request.with_base => FeedStart::Base,
         ..=0 => FeedStart::Now,

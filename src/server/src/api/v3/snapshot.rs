@@ -48,7 +48,7 @@ pub async fn send(
     standby::check_current(&member.store)?;
     crate::fence::admit(member, caller.metadata()).await?;
     hanging_disks::await_disk(&member.node).await?;
-    let _held = member.memory.reserve(HELD_BYTES).await?;
+    let _held = member.reserve_response(HELD_BYTES).await?;
     let begun = Instant::now();
     let (parts, mut written) = mpsc::channel(PIECES_WAITING);
     let source = member.clone();

@@ -12,6 +12,8 @@
 //! the first watcher, and holds the events back until it has authorized its watchers again. If either fails, the stream
 //! ends in the same way.
 
+use super::chunked_response::ChunkedResponse;
+use super::range::run_blocking;
 use super::read_ahead::ReadAhead;
 use super::require_leader;
 use crate::access;
@@ -21,8 +23,9 @@ use crate::tenants::watchers::StreamPermits;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use quorate_edge::rpc::{Caller, ClientApi, Incoming, Method, Outgoing};
+use quorate_edge::rpc::{Caller, ClientApi, Incoming, Method, Outgoing, ReplyBody};
 use quorate_history::numbers;
+use quorate_store::Store;
 use quorate_store::command::Principal;
 use quorate_store::watch::{Client, Header, Response, Segments, WatchStream};
 use quorate_telemetry::activity::scope;
@@ -72,7 +75,7 @@ pub async fn serve(
     tokio::select! {
         ended = requests(member, caller, &stream, &login, &prefix, &permits, incoming) => ended,
         Err(outdated) = login.confirm(member, caller), if may_be_revoked => Err(outdated),
-        ended = responses(guard, &stream, &login, &prefix, &permits, outgoing) => ended,
+        ended = responses(member, guard, &stream, &login, &prefix, &permits, outgoing) => ended,
         lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
     }
 }
@@ -216,6 +219,7 @@ async fn requests(
 }
 
 async fn responses(
+    member: &Arc<Member>,
     mut guard: Guard<'_>,
     stream: &Mutex<WatchStream>,
     login: &Login,
@@ -223,7 +227,7 @@ async fn responses(
     permits: &Mutex<StreamPermits>,
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
-    let Guard { member, caller, .. } = guard;
+    let caller = guard.caller;
     let mut segments = Segments::new();
     loop {
         let Some(first) = poll_fn(|cx| stream.lock().poll_next(cx)).await else {
@@ -248,7 +252,7 @@ async fn responses(
         if needs_login(&first) {
             return Err(login_required());
         }
-        let ready = write_ready(
+        let mut ready = write_ready(
             first,
             stream,
             &mut permits.lock(),
@@ -260,7 +264,10 @@ async fn responses(
         guard.check()?;
         member.activity.sent(caller, prefix.lock().as_deref(), segments.len());
         let begun = Instant::now();
-        let sent = outgoing.send_framed(segments.take(), ready.count).await;
+        let mut sent = outgoing.send_framed(segments.take(), ready.count).await;
+        if let Some(large) = ready.large.take().filter(|_| sent.is_ok()) {
+            sent = Box::pin(send_large(member, &mut guard, prefix, *large, header, &mut outgoing)).await;
+        }
         sent.inspect_err(|error| member.counts.send_failed(StreamApi::Watch, error))?;
         member.counts.watch_response(ready.watch_response(), begun.elapsed());
         if ready.needs_login {
@@ -270,6 +277,30 @@ async fn responses(
         // to it, and bounds its memory. The first one does not wait here, because this call sends the headers.
         outgoing.ready().await?;
     }
+}
+
+/// Sends a response whose previous pairs are read while the client takes them.
+async fn send_large(
+    member: &Arc<Member>,
+    guard: &mut Guard<'_>,
+    prefix: &Prefix,
+    response: Response,
+    header: Header,
+    outgoing: &mut Outgoing,
+) -> Result<(), Status> {
+    let fragment_bytes = member.hub.fragment_bytes();
+    let measure = move |store: &Store| Ok(store.watch_messages(response, &header, fragment_bytes));
+    let (messages, slot) = run_blocking(member, measure).await?;
+    drop(slot);
+    for message in messages {
+        let mut body = ChunkedResponse::new(member, None);
+        body.push(message.head);
+        message.pieces.into_iter().for_each(|piece| body.push_events(piece));
+        guard.check()?;
+        member.activity.sent(guard.caller, prefix.lock().as_deref(), body.len());
+        outgoing.send_body(Box::new(body)).await?;
+    }
+    Ok(())
 }
 
 fn login_required() -> Status {
@@ -294,12 +325,18 @@ struct Ready {
     control: bool,
     /// The stream must end after them.
     needs_login: bool,
+    /// A response that follows them, and is not encoded yet.
+    large: Option<Box<Response>>,
 }
 
 impl Ready {
     fn add(&mut self, response: Response, header: &Header, out: &mut Segments) {
-        self.count += 1;
         self.events += response.events_len();
+        if response.defers_prevs() {
+            self.large = Some(Box::new(response));
+            return;
+        }
+        self.count += 1;
         self.control |= response.is_control();
         response.encode_grpc(header, out);
     }
@@ -330,6 +367,7 @@ fn write_ready(
     ready.add(first, header, out);
     let mut stream = stream.lock();
     while out.len() < batch_bytes
+        && ready.large.is_none()
         && let Some(next) = stream.try_next()
     {
         if needs_login(&next) {

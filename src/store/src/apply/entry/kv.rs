@@ -17,7 +17,7 @@ use crate::mvcc::version::Version;
 use crate::planted;
 
 impl Step<'_> {
-    fn next_row(&self) -> RowId {
+    pub(super) fn next_row(&self) -> RowId {
         RowId {
             main: self.own_revision(),
             sub: u32::try_from(self.events.len()).unwrap_or(u32::MAX),
@@ -46,6 +46,8 @@ impl Step<'_> {
     /// Writes a pair. The value of the response's `prev_kv` is filled in later.
     pub(in crate::apply) fn put(&mut self, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
         self.operations.put();
+        let replaced = || pb::RangeRequest::single(request.key.clone());
+        let shows_prev = self.builds_pairs(request.prev_kv.then_some(replaced), pair::KVS_TAG);
         let id = self.next_row();
         let (key, value) = if request.ignore_value {
             let old = self.mvcc.index.newest(&request.key);
@@ -82,7 +84,7 @@ impl Step<'_> {
             value: value.clone(),
         });
         let prev_kv = old
-            .filter(|_| request.prev_kv && self.has_waiter)
+            .filter(|_| shows_prev)
             .map(|old| self.pair_without_value(key.clone(), old));
         let prev = old.and_then(|old| self.replaced(&key, Revision(old.main)));
         if self.events.is_empty() {
@@ -128,7 +130,13 @@ impl Step<'_> {
         }
         self.operations.delete();
         let before = self.events.len();
-        let prev_kvs = self.delete(&range, request.prev_kv && self.has_waiter);
+        let deleted = || pb::RangeRequest {
+            key: request.key.clone(),
+            range_end: request.range_end.clone(),
+            ..Default::default()
+        };
+        let shows_prev = self.builds_pairs(request.prev_kv.then_some(deleted), pair::PREV_KVS_TAG);
+        let prev_kvs = self.delete(&range, shows_prev);
         pb::DeleteRangeResponse {
             header: None,
             deleted: (self.events.len() - before) as i64,
@@ -205,6 +213,9 @@ impl Step<'_> {
             return Ok(pb::RangeResponse::default());
         }
         self.operations.range();
+        if !self.builds_pairs(Some(|| request.clone()), pair::KVS_TAG) {
+            return Ok(pb::RangeResponse::default());
+        }
         let at = if request.revision > 0 {
             request.revision
         } else {

@@ -1,12 +1,13 @@
 //! Live batches. Each event is matched once, and each watcher gets at most one delivery per turn.
 
-use super::super::Options;
 use super::super::inbox::size;
 use super::super::index::GroupId;
 use super::super::payload::{Change, Chunk, peek_prevs};
+use super::super::sizes::Sizes;
 use super::{Dispatcher, State};
 use crate::event::EventBatch;
 use crate::planted;
+use quorate_room::Ceiling;
 use quorate_types::{KeyRange, Revision};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -51,7 +52,8 @@ impl Dispatcher {
 
     fn deliver_live(&mut self, members: &[u32], changes: Vec<Arc<Change>>, want_prev: bool) {
         if want_prev {
-            peek_prevs(&changes, self.history.as_ref());
+            let bytes_max = self.shared.sizes.transaction_bytes_max.get();
+            peek_prevs(&changes, self.history.as_ref(), bytes_max);
         }
         let Some(chunk) = Chunk::new(changes).map(Arc::new) else {
             return;
@@ -103,17 +105,17 @@ impl Dispatcher {
 pub(super) struct RecentBatches {
     batches: VecDeque<Arc<EventBatch>>,
     bytes: usize,
-    batches_max: usize,
-    bytes_max: usize,
+    batches_max: Ceiling,
+    bytes_max: Ceiling,
 }
 
 impl RecentBatches {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(super) fn new(sizes: &Sizes) -> Self {
         Self {
             batches: VecDeque::new(),
             bytes: 0,
-            batches_max: options.recent_batches,
-            bytes_max: options.recent_bytes,
+            batches_max: sizes.recent_batches.clone(),
+            bytes_max: sizes.recent_bytes.clone(),
         }
     }
 
@@ -130,7 +132,7 @@ impl RecentBatches {
         );
         self.bytes += size(&batch);
         self.batches.push_back(batch);
-        while self.bytes > self.bytes_max || self.batches.len() > self.batches_max {
+        while self.bytes > self.bytes_max.get() || self.batches.len() > self.batches_max.get() {
             let Some(oldest) = self.batches.pop_front() else {
                 break;
             };

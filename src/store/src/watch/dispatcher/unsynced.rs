@@ -283,15 +283,15 @@ impl Dispatcher {
         if members.is_empty() {
             return;
         }
-        let options = &self.shared.options;
+        let sizes = &self.shared.sizes;
         let bytes_max = match scope {
-            Scope::Range(_) => options.response_bytes,
-            Scope::Sweep(_) => options.sweep_bytes,
+            Scope::Range(_) => sizes.response_bytes.get(),
+            Scope::Sweep(_) => sizes.sweep_bytes.get(),
         };
         let loaded_bytes_max = if self.shared.is_short_of_memory() {
             0
         } else {
-            options.transaction_bytes_max.min(options.large_bytes_max)
+            sizes.transaction_bytes_max.get().min(sizes.large_bytes_max.get())
         };
         self.jobs_in_flight += 1;
         self.shared.jobs.push(Job {
@@ -301,12 +301,13 @@ impl Dispatcher {
             with_prev,
             bytes_max,
             loaded_bytes_max,
+            transaction_bytes_max: sizes.transaction_bytes_max.get(),
         });
     }
 
     fn serve_from_recent(&mut self, cohort: Cohort, from: Revision, members: Vec<Ticket>) {
         let read = self.index.group(cohort.group).and_then(|group| {
-            let bytes_max = self.shared.options.response_bytes;
+            let bytes_max = self.shared.sizes.response_bytes.get();
             self.recent.read(&group.range, from, bytes_max)
         });
         // The caller has checked that recent batches reach back to `from`, and the members keep their group alive.
@@ -315,7 +316,8 @@ impl Dispatcher {
             return self.retry_later(members);
         };
         if cohort.with_prev {
-            peek_prevs(&changes, self.history.as_ref());
+            let bytes_max = self.shared.sizes.transaction_bytes_max.get();
+            peek_prevs(&changes, self.history.as_ref(), bytes_max);
         }
         let chunk = Chunk::new(changes).map(Arc::new);
         for ticket in members {
@@ -387,7 +389,7 @@ impl Dispatcher {
         for id in touched {
             let matched = self.index.group_mut(id).map(|group| std::mem::take(&mut group.matched));
             if let Some(matched) = matched {
-                chunks.insert(id, Chunk::split(&matched, self.shared.options.response_bytes));
+                chunks.insert(id, Chunk::split(&matched, self.shared.sizes.response_bytes.get()));
             }
         }
         for ticket in members {
@@ -428,7 +430,7 @@ impl Dispatcher {
     /// later.
     pub(super) fn evict_slow(&mut self) {
         let queued_bytes = self.shared.counters.totals.bytes.load(Ordering::Relaxed);
-        let over = queued_bytes >= self.shared.options.outboxes_bytes_max || self.shared.is_short_of_memory();
+        let over = queued_bytes >= self.shared.sizes.outboxes_bytes_max.get() || self.shared.is_short_of_memory();
         for id in 0..self.streams.len() {
             let Some(Some(stream)) = self.streams.get(id) else {
                 continue;

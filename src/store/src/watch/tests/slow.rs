@@ -452,7 +452,7 @@ fn previous_values_count_towards_a_read_of_history() {
 }
 
 #[test]
-fn a_transaction_whose_previous_values_exceed_the_memory_ends_their_watchers() {
+fn a_transaction_whose_previous_values_exceed_the_memory_defers_them() {
     for is_live in [true, false] {
         let mut world = World::with(Options {
             transaction_bytes_max: 50_000,
@@ -482,13 +482,19 @@ fn a_transaction_whose_previous_values_exceed_the_memory_ends_their_watchers() {
             world.stepper.dispatch();
             create(&mut stream);
         }
-        let got = world.drain(&mut stream);
+        world.write(&[put("a0", "after")]);
+        let mut got = Vec::new();
+        for _ in 0..20 {
+            world.stepper.settle();
+            got.extend(std::iter::from_fn(|| stream.try_next()));
+        }
         let of = |id| got.iter().filter(move |response| response.watch_id == id);
-        let events = |id| of(id).map(|response| response.events.len()).sum::<usize>();
-        assert_eq!([0, 1, 2].map(events), [40, 100, 1]);
-        let last = of(0).next_back().unwrap();
-        assert_eq!((last.canceled, last.compact_revision), (true, 8));
-        assert_eq!(got.iter().filter(|response| response.canceled).count(), 1);
+        let events = |id| of(id).map(|response| response.events_len()).sum::<usize>();
+        assert_eq!([0, 1, 2].map(events), [101, 101, 1]);
+        let deferring = got.iter().filter(|response| response.defers_prevs());
+        let deferring = deferring.map(|response| (response.watch_id, response.revision.0, response.events_len()));
+        assert_eq!(Vec::from_iter(deferring), [(0, 7, 60)]);
+        assert!(!got.iter().any(|response| response.canceled));
         assert_eq!(world.past.reads().1, 41, "the other previous values stay unread");
     }
 }
