@@ -4,9 +4,11 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use quorate_types::Status;
-use tokio_util::sync::CancellationToken;
+
+use super::slow_readers::Revocation;
 
 /// A future for the next piece of a [`ReplyBody`].
+pub type PrepareFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;
 pub type PieceFuture<'a> = Pin<Box<dyn Future<Output = Option<Result<Bytes, Status>>> + Send + 'a>>;
 
 /// The response to a unary call.
@@ -58,7 +60,7 @@ pub trait ReplyBody: Send {
         self.len() == 0
     }
 
-    /// The first bytes of the message, as far as they are ready.
+    /// The first bytes of the message, as far as they are ready. Or, for the audit log, all of it without its pairs.
     fn head(&self) -> &[u8] {
         &[]
     }
@@ -68,8 +70,13 @@ pub trait ReplyBody: Send {
         0
     }
 
-    /// See [`Pace::revocable`](super::slow_readers::Pace::revocable).
-    fn revocation(&self) -> Option<CancellationToken> {
+    fn revocation(&self) -> Option<Revocation> {
+        None
+    }
+
+    /// What the next piece has to wait for, if that may be memory of other bodies. A caller that lets bodies take turns
+    /// awaits this outside of the turn, because those bodies free the memory in their turns.
+    fn prepare(&mut self) -> Option<PrepareFuture<'_>> {
         None
     }
 

@@ -26,12 +26,31 @@ impl PaceLimits {
     }
 }
 
+/// Lets the member end a response whose space it needs.
+#[derive(Clone)]
+pub struct Revocation {
+    pub token: CancellationToken,
+    /// The call has changed nothing, so the client may repeat it.
+    pub is_read: bool,
+}
+
+impl Revocation {
+    fn status(&self) -> Status {
+        let why = "the member has ended this slow response, because writes need the space that it holds";
+        if self.is_read {
+            Status::new(Code::Unavailable, format!("{why}; try again"))
+        } else {
+            Status::new(Code::Internal, format!("the request was executed, but {why}"))
+        }
+    }
+}
+
 /// Measures how fast one response is read.
 pub struct Pace {
     limits: PaceLimits,
     started: Instant,
     sent: u64,
-    revoked: Option<CancellationToken>,
+    revoked: Option<Revocation>,
 }
 
 impl Pace {
@@ -44,9 +63,9 @@ impl Pace {
         }
     }
 
-    /// Lets [`Pace::keep`] fail once the token is cancelled. Clients repeat the call then, so it must have changed nothing.
+    /// Lets [`Pace::keep`] fail once the token is cancelled.
     #[must_use]
-    pub fn revocable(self, revoked: Option<CancellationToken>) -> Self {
+    pub fn revocable(self, revoked: Option<Revocation>) -> Self {
         Self { revoked, ..self }
     }
 
@@ -62,11 +81,8 @@ impl Pace {
         let Some(revoked) = &self.revoked else {
             return step.await.map_err(too_slow);
         };
-        let text = "the member has ended this slow read, because writes need the space that it holds; try again";
-        let stepped = revoked.run_until_cancelled(step).await;
-        stepped
-            .ok_or_else(|| Status::new(Code::Unavailable, text))?
-            .map_err(too_slow)
+        let stepped = revoked.token.run_until_cancelled(step).await;
+        stepped.ok_or_else(|| revoked.status())?.map_err(too_slow)
     }
 
     fn until(&self) -> Instant {

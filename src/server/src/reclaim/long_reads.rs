@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use quorate_edge::rpc::Revocation;
 use quorate_room::ledger::Read;
 use tokio_util::sync::CancellationToken;
 
@@ -68,9 +69,10 @@ impl LongReads {
 }
 
 impl LongRead {
-    /// For [`Pace::revocable`](quorate_edge::rpc::Pace::revocable).
-    pub fn revocation(&self) -> Option<CancellationToken> {
-        Some(self.revoked.clone())
+    /// For a call that has changed nothing.
+    pub fn revocation(&self) -> Option<Revocation> {
+        let token = self.revoked.clone();
+        Some(Revocation { token, is_read: true })
     }
 }
 

@@ -39,6 +39,12 @@ impl OpenReads {
     }
 }
 
+impl Pin {
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+}
+
 /// Needs no index lock, because the original keeps the revision readable.
 impl Clone for Pin {
     fn clone(&self) -> Self {

@@ -86,7 +86,10 @@ impl RangeResult {
 
     /// The revision that a compaction must leave readable while this exists.
     pub fn pinned_revision(&self) -> Option<i64> {
-        matches!(self.hold, Hold::Pin { .. }).then_some(self.scan.at)
+        match &self.hold {
+            Hold::Pin { _held: pin } => Some(pin.revision()),
+            Hold::Nothing | Hold::View(_) => None,
+        }
     }
 
     /// Pairs not handed out yet.
@@ -204,8 +207,8 @@ impl RangeResult {
                 let mut full = false;
                 let mvcc = self.shared.mvcc.read();
                 let range = &self.scan.range;
-                let at = self.scan.at;
-                let next = mvcc.index.scan(range, from, at, SLICE_KEYS, |key, version| {
+                let last = self.scan.last_row();
+                let next = mvcc.index.scan_upto(range, from, last, SLICE_KEYS, |key, version| {
                     if !shape.admits(&version) {
                         return true;
                     }
