@@ -15,7 +15,7 @@ impl Store {
     /// Whether this store holds the place of a corrupt one, until a snapshot replaces it. It lacks the effects of the
     /// entries that it claims, so it must neither apply later ones nor be read or copied.
     pub fn is_stand_in(&self) -> bool {
-        self.root.options.is_stand_in && self.installed().is_none()
+        self.root.options.load().is_stand_in && self.installed().is_none()
     }
 
     /// Whether some of the data are missing or corrupt.
