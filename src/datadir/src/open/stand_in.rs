@@ -3,6 +3,7 @@
 //! The member can then vote and acknowledge entries. The stand-in lives in memory, and knows only the members. The corrupt
 //! file is not opened, and keeps its name until a snapshot from a peer is durable.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,6 +24,13 @@ pub fn is_possible(root: &Path) -> bool {
         let has_peers = members(root, &record).iter().any(|other| other.id != record.member.0);
         has_peers && record.log_made && !record.history.forcing
     })
+}
+
+/// False if the volume has less free space than half of the corrupt file. A copy has none of that file's free pages.
+pub fn may_have_room(root: &Path) -> bool {
+    let (store, _) = DataDir::files(root, None);
+    let allocated = std::fs::metadata(store).map_or(0, |file| file.blocks() * 512);
+    quorate_os::fs::free_bytes(root).is_none_or(|free| free >= allocated / 2)
 }
 
 /// Blocks.

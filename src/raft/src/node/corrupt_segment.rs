@@ -15,6 +15,10 @@ impl Node {
     /// Purges the log past a segment, unless it is still needed. The next scrub shows whether the segment is gone.
     pub async fn discard_segment(&self, segment: SegmentId) {
         let shared = &self.shared;
+        // A corrupt store is repaired from this log, or from a copy that it continues.
+        if shared.store.needs_copy() {
+            return;
+        }
         let (done, left) = oneshot::channel();
         shared.wal.leave(segment, Box::new(|result| drop(done.send(result))));
         let (Ok(Ok(())), (_, Some(last))) = (left.await, shared.wal.state()) else {

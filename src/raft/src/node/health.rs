@@ -14,7 +14,6 @@ use quorate_types::proto::quorate::peer::health::Disk;
 use quorate_types::proto::quorate::peer::{Health, Reach};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::{error, info};

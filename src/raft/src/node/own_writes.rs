@@ -16,13 +16,14 @@ use quorate_history::Proof;
 use quorate_store::{Received, planted};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Returns the snapshot if it may replace this member's data. An error means that they could not be saved.
 pub(super) async fn protect(shared: &Arc<Shared>, snapshot: Received) -> io::Result<Result<Received, Proof>> {
     let shared = shared.clone();
     blocking_io(move || {
-        // The keys of such a member are known to differ, or can't be saved.
-        if shared.doubts_data() {
+        // The keys of such a member are known to differ, or it has none.
+        if shared.quarantined.load(Ordering::Acquire) || shared.store.is_stand_in() {
             return Ok(Ok(snapshot));
         }
         let log = shared.own_log();
@@ -33,7 +34,11 @@ pub(super) async fn protect(shared: &Arc<Shared>, snapshot: Received) -> io::Res
         let mut saved = shared.saved_upto.lock();
         let last = Some(last_entry(&shared.wal, &shared.store));
         if *saved != last && !log.is_included_in(&snapshot) && !planted!(UnprovenDropped) {
-            (shared.save_data)(&shared.store, &shared.wal)?;
+            let saving = (shared.save_data)(&shared.store, &shared.wal);
+            // Otherwise a corrupt value would keep the member from its repair for ever.
+            if shared.store.damage().is_none() {
+                saving?;
+            }
             *saved = last;
         }
         Ok(Ok(snapshot))

@@ -21,8 +21,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(125);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs until the future is dropped. The store records what this finds in it, and [`super::repair`] acts on that.
-/// `on_fatal` gets an I/O error of the log; the store reports its own.
-pub async fn run(member: Arc<Member>, on_fatal: Arc<dyn Fn(String) + Send + Sync>) {
+pub async fn run(member: Arc<Member>) {
     rest(FIRST_REST).await;
     // Only an earlier process can have left a corrupt value in a valid page without a record of it.
     let mut has_checked_values = false;
@@ -33,7 +32,9 @@ pub async fn run(member: Arc<Member>, on_fatal: Arc<dyn Fn(String) + Send + Sync
             has_checked_values = has_checked_values || is_intact && values(&member).await.is_ok();
         }
         if let Err(error) = log(&member).await {
-            return on_fatal(format!("log: {:#}", anyhow::Error::new(error)));
+            // The next start would fail at the same place, and a purge may remove it before then.
+            let error = format!("{:#}", anyhow::Error::new(error));
+            warn!(error, "a part of the log can't be read");
         }
         debug!(took = ?begun.elapsed(), "scrubbed the store and the log");
         rest(begun.elapsed().max(REST_MIN)).await;

@@ -55,7 +55,7 @@ pub(super) async fn serve(
     ));
     let reporter = events.reporter.clone();
     let restart = move || reporter.report(StopReason::Restart);
-    tasks.spawn(scrub::run(member.clone(), events.reporter.on_fatal()));
+    tasks.spawn(scrub::run(member.clone()));
     tasks.spawn(repair::remember_peers(member.clone()));
     tasks.spawn(repair::run(member.clone(), copy.clone(), restart.clone()));
     tasks.spawn(quarantine::run(member.clone(), config.data_dir.clone(), copy, restart));

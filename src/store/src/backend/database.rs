@@ -326,11 +326,18 @@ fn remove_from(
     removed: &[RowId],
     size: &mut Size,
 ) -> Result<(), Error> {
+    let mut sealed_lens = Vec::new();
     for run in removed.chunk_by(|a, b| distance(*a, *b) <= RUN_GAP_MAX) {
         let mut kept_bytes = 0;
-        remove_run(meta, run, size, |id, stored| {
+        sealed_lens.clear();
+        remove_run(meta, run, size, |id, stored, goes| {
             // A corrupt row is reported by the read that needs it.
-            kept_bytes += format::decode_meta(id, stored).map_or(0, |row| row.value_len);
+            let value_len = format::decode_meta(id, stored).map_or(0, |row| row.value_len);
+            if goes {
+                sealed_lens.push((id, format::stored_value_len(value_len)));
+            } else {
+                kept_bytes += value_len;
+            }
         })?;
         // A walk reads the values that stay, too. If they are large, a search for each row reads less.
         let at_once = if kept_bytes > SEARCH_BYTES * run.len() as u64 {
@@ -339,7 +346,7 @@ fn remove_from(
             run.len()
         };
         for part in run.chunks(at_once) {
-            values.remove(part, size)?;
+            values.remove(part, &sealed_lens, size)?;
         }
     }
     Ok(())

@@ -94,6 +94,9 @@ impl Error {
             Self::Corrupt { what } => what.clone(),
             Self::Foreign => "the head of the file is overwritten".to_owned(),
             Self::Poisoned { source } => return source.damage(is_confined),
+            Self::Disk { doing, source } if source.kind() != io::ErrorKind::UnexpectedEof => {
+                format!("{doing}: {source}")
+            }
             other => format!("{other}: the file was cut short"),
         };
         Damage { what, is_confined }

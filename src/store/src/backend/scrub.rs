@@ -51,11 +51,12 @@ impl PageScrub {
         // Apart from earlier findings, because those may concern a file that was replaced since.
         let mut found = None;
         let flow = match check_superblock(&*disk).and_then(|()| self.check_slice(&*disk, &mut found).map_err(failed)) {
-            Err(error) if error.is_corruption() => {
+            // Also for an unreadable sector. redb has not seen this error, and nobody may need these bytes before the repair.
+            Err(error) => {
                 error.damage(false).add_to(&mut found);
                 ControlFlow::Break(())
             }
-            checked => checked.inspect_err(|error| image.shared.read_failed(error))?,
+            Ok(flow) => flow,
         };
         if let Some(found) = found {
             image.tables.damage.note(found.clone());

@@ -151,6 +151,20 @@ fn a_corrupt_value_spares_its_page_and_ends_with_its_compaction() {
     assert_eq!(node.all(0).unwrap().len(), 30);
 }
 
+/// A defragmentation checks its copy against the count of bytes.
+#[test]
+fn the_compaction_of_a_value_with_a_corrupt_length_keeps_the_count_of_bytes() {
+    let mut node = filled(30, 1000);
+    // The length comes before the value's CRC.
+    flip(&file(&node), find(&file(&node), &value(7, 1000)[..8]) - 5, 4);
+    node = node.crash();
+    node.one(put("7", "new")).unwrap();
+    node.one(compact(node.store.revision().0)).unwrap();
+    node.compact_all();
+    node = node.restart();
+    node.store.defragment().unwrap();
+}
+
 /// The first bytes of a leaf hold its offsets and keys, which redb trusts.
 #[test]
 fn a_corrupt_leaf_causes_no_panic_and_no_wrong_value() {

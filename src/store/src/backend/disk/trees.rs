@@ -61,6 +61,9 @@ pub(in crate::backend) struct Trees<'d> {
     header: [u8; HEADER_MAX],
 }
 
+/// A node, and a key that none of its rows exceeds.
+type Child<'a> = (Node, Option<&'a [u8]>);
+
 impl<'d> Trees<'d> {
     pub fn read(disk: &'d dyn Disk) -> io::Result<Self> {
         let mut header = [0; HEADER_MAX];
@@ -179,7 +182,7 @@ impl<'d> Trees<'d> {
     }
 
     /// The children of a branch, each but the last with a key that none of its rows exceeds. A leaf has none.
-    fn children<'b>(&self, bytes: &'b [u8], key_len: Option<usize>) -> io::Result<Vec<(Node, Option<&'b [u8]>)>> {
+    fn children<'b>(&self, bytes: &'b [u8], key_len: Option<usize>) -> io::Result<Vec<Child<'b>>> {
         if bytes[0] != BRANCH {
             return Ok(Vec::new());
         }

@@ -64,7 +64,7 @@ impl<'t> ValueWriter<'t> {
     /// Does not count the change of its size.
     #[cfg(any(test, feature = "testing"))]
     pub fn replace(&mut self, id: RowId, sealed: &[u8]) -> Result<(), Error> {
-        self.remove(&[id], &mut Size::default())?;
+        self.remove(&[id], &[], &mut Size::default())?;
         let replaced = if self.placement.is_in_pieces(id) {
             self.pieces.insert(PieceId::last(id), Packer::default().pack(sealed))
         } else {
@@ -73,10 +73,11 @@ impl<'t> ValueWriter<'t> {
         replaced.map(drop).during("write a value")
     }
 
-    /// Removes the values of one ascending run of rows, in one walk. Rows without a value are skipped.
-    pub fn remove(&mut self, run: &[RowId], size: &mut Size) -> Result<(), Error> {
+    /// Removes the values of one ascending run of rows, in one walk. Rows without a value are skipped. `sealed_lens` has
+    /// their lengths in the same order, because a corrupt value does not know its own.
+    pub fn remove(&mut self, run: &[RowId], sealed_lens: &[(RowId, usize)], size: &mut Size) -> Result<(), Error> {
         let (whole, in_pieces) = run.split_at(run.partition_point(|id| !self.placement.is_in_pieces(*id)));
-        remove_run(&mut self.whole, whole, size, |_, _| {})?;
+        remove_run(&mut self.whole, whole, size, |_, _, _| {})?;
         let (Some(first), Some(last)) = (in_pieces.first(), in_pieces.last()) else {
             return Ok(());
         };
@@ -85,7 +86,8 @@ impl<'t> ValueWriter<'t> {
         let stays = |piece: PieceId, bytes: &[u8]| {
             let goes = is_next(&mut left, piece.row);
             if goes && counted.replace(piece.row) != Some(piece.row) {
-                let sealed_len = packing::sealed_len(bytes).unwrap_or_default();
+                let known = sealed_lens.binary_search_by_key(&piece.row, |(id, _)| *id);
+                let sealed_len = known.map_or(0, |at| sealed_lens[at].1);
                 size.subtract_pieces(sealed_len, bytes.len() + piece.bytes_after as usize);
             }
             !goes
@@ -101,12 +103,13 @@ fn malformed(id: RowId) -> Error {
     Error::Image { what }
 }
 
-/// Removes the rows of one ascending run from `meta` or `values`, and passes those between them to `kept`.
+/// Removes the rows of one ascending run from `meta` or `values`, and passes each row on the way to `visit`, with whether
+/// it goes.
 pub(in crate::backend) fn remove_run(
     table: &mut Table<'_, RowId, &'static [u8]>,
     run: &[RowId],
     size: &mut Size,
-    mut kept: impl FnMut(RowId, &[u8]),
+    mut visit: impl FnMut(RowId, &[u8], bool),
 ) -> Result<(), Error> {
     let (Some(first), Some(last)) = (run.first(), run.last()) else {
         return Ok(());
@@ -114,6 +117,7 @@ pub(in crate::backend) fn remove_run(
     if run.len() == 1 {
         if let Some(old) = table.remove(first).during("remove compacted rows")? {
             size.subtract_row(old.value().len());
+            visit(*first, old.value(), true);
         }
         return Ok(());
     }
@@ -122,9 +126,8 @@ pub(in crate::backend) fn remove_run(
         let goes = is_next(&mut left, id);
         if goes {
             size.subtract_row(stored.len());
-        } else {
-            kept(id, stored);
         }
+        visit(id, stored, goes);
         !goes
     };
     table.retain_in(*first..=*last, stays).during("remove compacted rows")
