@@ -71,6 +71,8 @@ fn large_reads(plan: &Plan) -> usize {
     (cores / 2).min(plan.readers).max(4)
 }
 
+const LARGE_REPLIES: usize = 2;
+
 /// Their requests share the links with heartbeats, so clients must not be able to queue many.
 const INSPECTIONS: usize = 4;
 
@@ -99,7 +101,7 @@ pub struct Member {
     /// Unix time of the last restorable moment that a backup has reported. 0: none.
     pub backup_time_ms: AtomicI64,
     /// Memory that responses hold until they are sent, such as sorted keys.
-    responses: Account,
+    pub responses: Account,
     /// Memory for writes between their arrival and their response.
     writes: Account,
     /// Memory for the keepalives that wait on streams with many leases.
@@ -107,6 +109,9 @@ pub struct Member {
     pub readers: Arc<Readers>,
     /// Permits for long range reads, which run on the blocking pool.
     pub large_reads: Arc<Semaphore>,
+    /// Permits to visit the keys of a write's large response. Such a response can't be refused, and may hold memory for
+    /// which a holder of `large_reads` waits.
+    pub large_replies: Arc<Semaphore>,
     /// Permits for calls of the service `Inspect` that ask other members.
     pub inspections: Arc<Semaphore>,
     /// Held during a defragmentation, so that only one runs.
@@ -171,6 +176,7 @@ impl Member {
             keepalives: Account::new(KEEPALIVE_BYTES),
             readers: Arc::new(readers),
             large_reads,
+            large_replies: Arc::new(Semaphore::new(LARGE_REPLIES)),
             inspections: Arc::new(Semaphore::new(INSPECTIONS)),
             defragmentation: Arc::default(),
             serving,

@@ -60,8 +60,9 @@ async fn count_events(rpc: Rpc, key: String, first: i64, last: i64) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs an idle machine"]
 async fn watches_of_one_large_deletion_take_turns() {
-    const WATCHES: usize = 6;
-    const KEYS: usize = 100;
+    const WATCHES: usize = 18;
+    // With more, each response would defer its previous values.
+    const KEYS: usize = 35;
     requires!(Procfs);
     let limited = Limited::to_mib(64);
     let mut own = start(&limited);

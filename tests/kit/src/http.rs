@@ -125,11 +125,13 @@ impl Exchange {
 
     /// The next line of the response's body, or `None` at its end.
     pub fn line(&mut self) -> Option<String> {
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.rest.drain(..=end).collect();
+            if let Some(end) = self.rest[searched..].iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.rest.drain(..=searched + end).collect();
                 return Some(String::from_utf8(line).unwrap());
             }
+            searched = self.rest.len();
             let mut size = String::new();
             if self.stream.read_line(&mut size).unwrap() == 0 {
                 return None;

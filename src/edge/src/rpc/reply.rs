@@ -5,8 +5,9 @@ use std::pin::Pin;
 use bytes::Bytes;
 use quorate_types::Status;
 
-/// A future for the next piece of a [`ReplyBody`].
+/// See [`ReplyBody::prepare`].
 pub type PrepareFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;
+/// A future for the next piece of a [`ReplyBody`].
 pub type PieceFuture<'a> = Pin<Box<dyn Future<Output = Option<Result<Bytes, Status>>> + Send + 'a>>;
 
 /// The response to a unary call.

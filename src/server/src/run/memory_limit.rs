@@ -43,10 +43,13 @@ fn announce(plan: &Plan) {
 
 pub(super) async fn follow(member: &Member, config: &Config, frontend: &Frontend) -> Infallible {
     let mut planned = frontend.first_plan.limit;
+    let mut last = planned;
     loop {
         let limit = find(config);
-        // A process without a free descriptor reads no limit, but still has one.
-        if limit != planned && limit.source != Source::Unknown {
+        // A failed read, as without a free descriptor, looks like a higher limit or like none.
+        let is_repeated = std::mem::replace(&mut last, limit) == limit;
+        let is_credible = is_repeated || limit.bytes < planned.bytes;
+        if limit != planned && is_credible && limit.source != Source::Unknown {
             planned = limit;
             let plan = frontend.first_plan.resized(limit);
             resize(member, config, frontend, plan).await;

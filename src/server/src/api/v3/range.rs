@@ -133,6 +133,16 @@ pub async fn run_blocking<T: Send + 'static>(
     in_slot(member, slot, read).await
 }
 
+/// Like [`run_blocking`], for a read of what a write has changed. It waits for no other kind of read.
+pub async fn run_after_write<T: Send + 'static>(
+    member: &Arc<Member>,
+    read: impl FnOnce(&quorate_store::Store) -> Result<T, quorate_store::Error> + Send + 'static,
+) -> Result<T, Status> {
+    let slot = member.large_replies.clone().acquire_owned().await;
+    let slot = slot.map_err(|_| Status::from(Error::Stopped))?;
+    Ok(in_slot(member, slot, read).await?.0)
+}
+
 async fn in_slot<T: Send + 'static>(
     member: &Arc<Member>,
     slot: OwnedSemaphorePermit,

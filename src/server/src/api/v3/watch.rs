@@ -13,7 +13,7 @@
 //! ends in the same way.
 
 use super::chunked_response::ChunkedResponse;
-use super::range::run_blocking;
+use super::range::run_after_write;
 use super::read_ahead::ReadAhead;
 use super::require_leader;
 use crate::access;
@@ -290,15 +290,24 @@ async fn send_large(
 ) -> Result<(), Status> {
     let fragment_bytes = member.hub.fragment_bytes();
     let measure = move |store: &Store| Ok(store.watch_messages(response, &header, fragment_bytes));
-    let (messages, slot) = run_blocking(member, measure).await?;
-    drop(slot);
+    let messages = run_after_write(member, measure).await?;
+    // Each message has a pace of its own, but all fragments together keep one revision readable.
+    let mut pace = (messages.len() > 1).then(|| outgoing.pace());
     for message in messages {
         let mut body = ChunkedResponse::new(member, None);
         body.push(message.head);
         message.pieces.into_iter().for_each(|piece| body.push_events(piece));
+        let len = body.len();
         guard.check()?;
-        member.activity.sent(guard.caller, prefix.lock().as_deref(), body.len());
-        outgoing.send_body(Box::new(body)).await?;
+        member.activity.sent(guard.caller, prefix.lock().as_deref(), len);
+        let sending = outgoing.send_body(Box::new(body));
+        match &mut pace {
+            Some(pace) => {
+                pace.keep(sending).await??;
+                pace.sent(len);
+            }
+            None => sending.await?,
+        }
     }
     Ok(())
 }

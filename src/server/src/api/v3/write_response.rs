@@ -2,7 +2,7 @@
 
 use super::chunked_response::{ChunkedResponse, WHOLE_BYTES};
 use super::mismatched;
-use super::range::{self, encode_field, encode_tail, run_blocking};
+use super::range::{self, encode_field, encode_tail, run_after_write, run_blocking};
 use crate::member::Member;
 use bytes::BytesMut;
 use prost::Message;
@@ -80,10 +80,13 @@ pub async fn reply(
     let pairs = if large.is_quick() {
         member.store.read_pairs(&large).map_err(Status::from)
     } else {
-        let read = run_blocking(member, move |store| store.read_pairs(&large)).await;
-        read.map(|(pairs, _slot)| pairs)
+        run_after_write(member, move |store| store.read_pairs(&large)).await
     };
-    let pairs = &mut pairs.map_err(after_effect)?.into_iter();
+    let pairs = pairs.map_err(after_effect)?;
+    // The estimate has included the candidates of the sorts, which are gone now.
+    let kept_bytes = pairs.iter().flatten().map(RangeResult::memory).sum();
+    let held = held.map(|_estimate| member.responses.force(kept_bytes));
+    let pairs = &mut pairs.into_iter();
     let header = Some(member.header(revision));
     let (message, outline) = match &mut outline {
         Reply::Put(put) => {
