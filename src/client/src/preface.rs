@@ -9,9 +9,11 @@ use std::time::Duration;
 use quorate_runtime::tls::explain;
 use tokio::sync::oneshot;
 
-/// Without TLS, a silent server gets requests after this time, unless the client has other endpoints. It may be starting,
-/// and the request's timeout decides how long to wait for it.
+/// Without TLS, a silent server gets requests after this time. It may be starting, and the request's timeout decides how long
+/// to wait for it.
 const PREFACE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same if another endpoint may serve by then. It is below the default timeout of a dial, in case all of them are starting.
+const PREFACE_TIMEOUT_WITH_ALTERNATIVES: Duration = Duration::from_millis(1500);
 
 /// The reason why the server's preface did not arrive.
 #[derive(Debug, thiserror::Error)]
@@ -41,11 +43,16 @@ impl Preface {
     /// The future resolves when the connection can be used, or with the reason why it can't.
     pub fn new(is_tls: bool, has_alternatives: bool) -> (Self, impl Future<Output = Result<(), Error>>) {
         let (sender, receiver) = oneshot::channel();
+        let timeout = if has_alternatives {
+            PREFACE_TIMEOUT_WITH_ALTERNATIVES
+        } else {
+            PREFACE_TIMEOUT
+        };
         let accepted = async move {
             tokio::select! {
                 biased;
                 outcome = receiver => outcome.unwrap_or(Err(Error::Dropped)),
-                () = tokio::time::sleep(PREFACE_TIMEOUT), if !is_tls && !has_alternatives => Ok(()),
+                () = tokio::time::sleep(timeout), if !is_tls => Ok(()),
             }
         };
         let outcome = Some(sender);

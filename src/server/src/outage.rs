@@ -5,15 +5,15 @@
 
 use crate::member::Member;
 use quorate_raft::node::Outage;
-use quorate_types::{Error, MemberId, Status};
+use quorate_types::{Error, MemberId};
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// A call waits this long before it is turned away. etcd's client makes 100 attempts, so with a single endpoint it still
-/// waits about a request timeout for the member's return.
-const PAUSE: Duration = Duration::from_millis(50);
+/// waits over twenty seconds for the member's return.
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// How often a call that waits for the leader looks for an outage.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,20 +56,6 @@ pub async fn await_leader<T>(
             Err(_) => check_at += CHECK_INTERVAL,
         }
     }
-}
-
-/// Returns the error for a stream that waits for changes, once an outage has lasted for an election timeout. A new watch
-/// thus still gets the history, and its client does not resume it in a tight loop.
-pub async fn lasts(member: &Member) -> Status {
-    let mut outages = member.node.outages();
-    // The node owns the sender.
-    while outages.wait_for(Option::is_some).await.is_ok() {
-        sleep(member.limits.election_timeout).await;
-        if member.node.outage().is_some() {
-            break;
-        }
-    }
-    Error::TurnedAway.into()
 }
 
 /// The outage, for operators.

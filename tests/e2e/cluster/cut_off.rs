@@ -25,6 +25,9 @@ fn assert_turns_clients_away(cluster: &mut Cluster) {
     }
     let refusal = query::<PutResponse>(&node.rpc(), PUT, &PutRequest::new("lost", "v", 0)).unwrap_err();
     assert_eq!(refusal.message(), "there is no connection available");
+    let unlock = quorate_types::proto::v3lockpb::UnlockRequest { key: "lock".into() };
+    let refusal = query::<PutResponse>(&node.rpc(), "/v3lockpb.Lock/Unlock", &unlock).unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::Unavailable, "{refusal}");
     for target in ["POST /v3/kv/put", "PUT /v2/keys/lost"] {
         let mut stream = TcpStream::connect(node.address()).unwrap();
         let body = r#"{"key":"bG9zdA=="}"#;

@@ -5,7 +5,6 @@ use super::{Node, Shared};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
@@ -44,11 +43,6 @@ impl Node {
         let outage = *self.shared.outage.borrow();
         outage.filter(|outage| *outage != Outage::CutOff || self.leader().is_none())
     }
-
-    /// A channel that reports each change of [`Node::outage`], a moment later.
-    pub fn outages(&self) -> watch::Receiver<Option<Outage>> {
-        self.shared.outage.subscribe()
-    }
 }
 
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -58,6 +52,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
     // The times are sums of checks, so that a pause of this process does not count.
     let mut leaderless = Duration::ZERO;
     let mut behind = Duration::ZERO;
+    // How long the member took for the entry before. A steady lag would otherwise end the outage with each such entry.
+    let mut last_lag = Duration::ZERO;
     let mut awaited = 0;
     loop {
         ticks.tick().await;
@@ -71,12 +67,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
         behind += CHECK_INTERVAL;
         if served_upto.is_none() || *shared.applied.borrow() >= awaited {
             awaited = served_upto.unwrap_or(0);
-            behind = Duration::ZERO;
+            last_lag = std::mem::take(&mut behind);
         }
         let outage = if leaderless > leaderless_max && (served_upto.is_some() || shared.may_others_be_a_quorum()) {
             Some(Outage::CutOff)
         } else {
-            (behind > shared.clocks.proposal_ttl()).then_some(Outage::Behind)
+            (behind.max(last_lag) > shared.clocks.proposal_ttl()).then_some(Outage::Behind)
         };
         if shared
             .outage

@@ -1,10 +1,9 @@
 //! Ends streams whose clients prefer an error to waiting without a leader. A member whose disk hangs ends them too,
 //! because it soon applies nothing more. Their clients then move to another member.
 //!
-//! Other streams end only in an [outage](crate::outage), and with an error after which clients resume them.
+//! Other streams stay. A quiet watch would resume at a revision that is compacted by then, and some clients resume none.
 
 use crate::member::Member;
-use crate::outage;
 use quorate_edge::rpc::Caller;
 use quorate_types::{Error, Status};
 use std::time::Duration;
@@ -15,7 +14,7 @@ const LEADER_LOST_ELECTIONS: u32 = 3;
 /// Waits until the leader is lost, and returns the error for the client.
 pub async fn lost(member: &Member, caller: Caller<'_>) -> Status {
     if !caller.requires_leader() {
-        return outage::lasts(member).await;
+        return std::future::pending().await;
     }
     let is_cut_off =
         || member.node.leader().is_none() || member.node.hang().is_some() || member.node.outage().is_some();

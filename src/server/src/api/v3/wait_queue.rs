@@ -149,7 +149,16 @@ impl<'a> QueueEntry<'a> {
             return Ok(self.header);
         }
         loop {
-            let (header, pairs) = range::pairs(self.member, self.caller, self.place.reads()).await?;
+            let read = range::pairs(self.member, self.caller, self.place.reads()).await;
+            // The entry is written, so the call must not look as if it had no effect.
+            let after_effect = |error: Status| {
+                if error.is(Error::TurnedAway) {
+                    Error::Timeout.into()
+                } else {
+                    error
+                }
+            };
+            let (header, pairs) = read.map_err(after_effect)?;
             let Some(older) = self.place.predecessor(&pairs)? else {
                 return Ok(header);
             };
@@ -265,8 +274,12 @@ fn hex(lease: i64) -> Vec<u8> {
     format!("{sign}{:x}", lease.unsigned_abs()).into_bytes()
 }
 
-/// etcd's services run the steps through a client, which loses the codes of their errors.
+/// etcd's services run the steps through a client, which loses the codes of their errors. Clients need that of
+/// [`Error::TurnedAway`] to go to another member.
 pub fn without_code(error: Status) -> Status {
+    if error.is(Error::TurnedAway) {
+        return error;
+    }
     Status {
         code: Code::Unknown,
         ..error
