@@ -17,5 +17,8 @@ fn main() -> ExitCode {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
     // Otherwise whole free pages, which are most of the freed memory, would wait four times as long.
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
+    // By default, a busy thread returns the memory that others have freed only after 10,000 slow allocations. Under a fast fill
+    // that adds 14 MiB.
+    mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, 1000);
     quorate_server::exec_named_program().unwrap_or_else(quorate_server::main)
 }

@@ -11,16 +11,10 @@ use std::time::{Duration, Instant};
 /// Least time between two checks of one thread.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-const SMALL_LIMIT_BYTES: u64 = 256 << 20;
-
 static LIMIT_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
 
 pub(super) fn set_limit(limit: Limit) {
     LIMIT_BYTES.store(limit.bytes, Relaxed);
-    // By default, a busy thread returns the memory that others have freed only after 10,000 slow allocations. Under a
-    // fast fill that adds 14 MiB, which a small member can't spare.
-    let allocations = if limit.bytes <= SMALL_LIMIT_BYTES { 1000 } else { 10_000 };
-    mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, allocations);
 }
 
 /// A serving thread calls this when it has run out of work.

@@ -90,7 +90,7 @@ impl Shared {
             i64::MAX
         };
         let (mut total, mut largest) = (0, 0);
-        let mut next = Some(Resume::Start).filter(|_| !request.count_only);
+        let mut next = (!request.count_only).then_some(Resume::Start);
         while let Some(from) = next {
             let index = &self.mvcc.read().index;
             next = index.scan(&range, &from, at, SLICE_KEYS, |key, version| {

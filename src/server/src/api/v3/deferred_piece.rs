@@ -21,6 +21,7 @@ pub const SLICE_BYTES: usize = 128 << 10;
 /// A client has paused if it takes no slice between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+#[expect(clippy::large_enum_variant, reason = "it is allocated once, behind an `Arc`")]
 pub enum Source {
     Pairs(DetachedPiece),
     Events(EventsPiece),
