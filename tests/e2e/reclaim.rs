@@ -147,6 +147,25 @@ async fn a_write_that_could_never_fit_stops_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_reader_loses_its_response_and_the_writes_go_on() {
+    // gRPC clients report this reason as `Unavailable`, and repeat the call.
+    assert_eq!(stall(RANGE, prefix("big/")).await, h2::Reason::REFUSED_STREAM);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_stalled_response_of_a_write_does_not_end_as_a_refusal() {
+    let ops = [
+        Request::RequestRange(prefix("big/")),
+        Request::RequestPut(PutRequest::new("reader", "1", 0)),
+    ];
+    let write = TxnRequest {
+        success: ops.map(|op| RequestOp { request: Some(op) }).into(),
+        ..TxnRequest::default()
+    };
+    assert_eq!(stall(TXN, write).await, h2::Reason::INTERNAL_ERROR);
+}
+
+/// Leaves the response unread while other writes exceed the quota. Returns how the member has reset it.
+async fn stall(path: &str, request: impl Message) -> h2::Reason {
     let own = start_with(|config| config.flag(SMALL_QUOTA));
     let rpc = own.node.rpc();
     for key in 0..20 {
@@ -157,18 +176,15 @@ async fn a_stalled_reader_loses_its_response_and_the_writes_go_on() {
         connection: 65_535,
     };
     let mut raw = Raw::connect(own.node.address(), windows).await.unwrap();
-    let list = frame(&prefix("big/").encode_to_vec());
-    let (response, _stream) = raw.start(RANGE, list, true).await.unwrap();
+    let (response, _stream) = raw.start(path, frame(&request.encode_to_vec()), true).await.unwrap();
     until("the read to begin", LIMIT, || {
         (metric(&own.node, "etcd_mvcc_db_open_read_transactions") > 0.0).then_some(())
     });
     for _ in 0..200 {
         put_at(&rpc, "other", noise(100_000)).await;
     }
-    // gRPC clients report this reason as `Unavailable`, which they retry.
-    let ended = finish(response).await.err().unwrap();
-    assert_eq!(ended.reason(), Some(h2::Reason::REFUSED_STREAM));
     assert!(!own.node.log().contains("NOSPACE"));
+    finish(response).await.err().unwrap().reason().unwrap()
 }
 
 #[test]
