@@ -288,10 +288,10 @@ pub(super) async fn import<C: Cluster>(
     };
     match pair.plan {
         Plan::Exact(scope) | Plan::Done(Finished { scope, .. }) => {
-            // After a rehearsal, the old cluster may have got data that no copy includes.
-            if !matches!(pair.plan, Plan::Done(done) if done.is_fenced) {
-                omissions::check(options, from, to, pair.copied(scope).await?).await?;
-            }
+            // After a rehearsal, the old cluster may have got data that no copy includes. A fence stops all but etcd's v2 writes.
+            let mut copied = pair.copied(scope).await?;
+            copied.users |= matches!(pair.plan, Plan::Done(done) if done.is_fenced);
+            omissions::check(options, from, to, copied).await?;
             warn_of_omissions(&pair, scope, from).await?;
         }
         Plan::Outdated | Plan::Inexact(_) => {}

@@ -1,5 +1,7 @@
 //! A copy that cannot follow its source keeps what it has, says so, and can be promoted.
 
+mod omissions;
+
 use quorate_client::StatusExt;
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Cluster, Node, http, requires};
@@ -433,252 +435,6 @@ fn a_promotion_fails_until_the_standby_has_the_users() {
 }
 
 #[test]
-fn an_import_notices_v2_keys_that_were_written_while_it_followed() {
-    requires!(Etcd34);
-    for is_exact in [true, false] {
-        let clusters = Clusters::of(Binary::etcd34());
-        clusters.old.put("key", "1", 0);
-        if !is_exact {
-            clusters.new.put("own", "1", 0);
-        }
-        let import = clusters.follow("import --stop-writes --follow --replace");
-        clusters.old.v2("PUT", "/late", "value=1");
-        import.signal(rustix::process::Signal::TERM);
-        assert_has(&import.ends(false), &["v2 keys such as /late"]);
-        clusters.old.put("not fenced", "1", 0);
-    }
-}
-
-#[test]
-fn an_import_notices_v2_keys_that_were_written_after_an_earlier_import() {
-    requires!(Etcd34);
-    for earlier in ["import --v2", "import --rehearsal --partial"] {
-        let clusters = Clusters::of(Binary::etcd34());
-        clusters.old.put("key", "1", 0);
-        clusters.old.v2("PUT", "/app/x", "value=1");
-        ok(&clusters.dir, &clusters.line(earlier));
-        clusters.old.v2("PUT", "/app/x", "value=2");
-        assert_has(&clusters.fails("import --stop-writes"), &["v2 keys such as /app"]);
-        clusters.old.put("not fenced", "1", 0);
-    }
-}
-
-#[test]
-fn an_import_notices_v2_deletions_and_new_ttls() {
-    requires!(Etcd34);
-    for (method, key, form, is_exact) in [
-        ("DELETE", "/job", "", true),
-        ("DELETE", "/job", "", false),
-        ("PUT", "/session", "value=1", true),
-        ("PUT", "/session", "refresh=true&ttl=9000", true),
-        ("PUT", "/session", "refresh=true&ttl=600", true),
-        ("PUT", "/session", "refresh=true&ttl=60", true),
-        ("PUT", "/folder", "dir=true&prevExist=true&ttl=", true),
-    ] {
-        let clusters = Clusters::of(Binary::etcd34());
-        clusters.old.put("key", "1", 0);
-        clusters.old.v2("PUT", "/job", "value=1");
-        clusters.old.v2("PUT", "/session", "value=1&ttl=600");
-        clusters.old.v2("PUT", "/folder", "dir=true&ttl=600");
-        ok(&clusters.dir, &clusters.line("import --v2"));
-        clusters.old.v2(method, key, form);
-        if !is_exact {
-            clusters.new.put("own", "1", 0);
-        }
-        let refusal = clusters.fails("import --stop-writes --replace");
-        assert_has(&refusal, &[&format!("v2 keys such as {key}")]);
-    }
-}
-
-#[test]
-fn an_import_notices_a_v2_deletion_after_an_inexact_copy() {
-    requires!(Etcd34);
-    let clusters = Clusters::of(Binary::etcd34());
-    for key in ["/a", "/b", "/c"] {
-        clusters.old.v2("PUT", key, "value=1");
-    }
-    ok(&clusters.dir, &clusters.line("import --v2"));
-    for deleted in ["/c", "/b"] {
-        clusters.old.v2("DELETE", deleted, "");
-        assert_has(
-            &clusters.fails("import --stop-writes"),
-            &[&format!("v2 keys such as {deleted}")],
-        );
-        ok(&clusters.dir, &clusters.line("import --v2 --replace"));
-    }
-    ok(&clusters.dir, &clusters.line("import --stop-writes"));
-}
-
-#[test]
-fn an_import_notices_that_all_v2_keys_were_deleted_after_an_inexact_copy() {
-    requires!(Etcd34);
-    let clusters = Clusters::of(Binary::etcd34());
-    clusters.old.v2("PUT", "/a", "value=1");
-    // A cluster that has had v2 keys gets an inexact copy.
-    clusters.new.v2("PUT", "/own", "value=1");
-    ok(&clusters.dir, &clusters.line("import --v2 --replace"));
-    clusters.old.v2("DELETE", "/a", "");
-    assert_has(
-        &clusters.fails("import --stop-writes"),
-        &["v2 keys such as /a", "delete them in the new one"],
-    );
-    clusters.new.v2("DELETE", "/a", "");
-    ok(&clusters.dir, &clusters.line("import --stop-writes"));
-}
-
-/// The manual moves the v2 clients first, so the new cluster changes before the v3 data follow.
-#[test]
-fn v2_writes_to_the_new_cluster_are_no_omission() {
-    requires!(Etcd34);
-    for import in [
-        "import --v2",
-        "import --v2 --prefix=/app",
-        "import --v2 --dest-prefix=/old",
-    ] {
-        let clusters = Clusters::of(Binary::etcd34());
-        clusters.old.v2("PUT", "/app/a", "value=1");
-        clusters.old.v2("PUT", "/app/session", "value=1&ttl=600");
-        ok(&clusters.dir, &clusters.line(import));
-        clusters.new.v2("PUT", "/app/a", "value=new");
-        clusters.new.v2("POST", "/queue", "value=job");
-        ok(&clusters.dir, &clusters.line("import --stop-writes"));
-    }
-}
-
-#[test]
-fn an_import_notices_v2_deletions_after_an_exact_and_an_inexact_copy() {
-    requires!(Etcd34);
-    let clusters = Clusters::of(Binary::etcd34());
-    for import in ["import --v2", "import --v2 --replace"] {
-        clusters.old.v2("PUT", "/a", "value=1");
-        ok(&clusters.dir, &clusters.line(import));
-    }
-    clusters.old.v2("DELETE", "/a", "");
-    assert_has(&clusters.fails("import --stop-writes"), &["v2 keys such as /a"]);
-}
-
-#[test]
-fn an_import_notices_v2_roles_logins_and_passwords() {
-    requires!(Etcd34);
-    let clusters = Clusters::of(Binary::etcd34());
-    let put = |node: &Node, path: &str, body: &str| {
-        let headers = [("Content-Type", "application/json")];
-        let response = http::request(
-            node.address(),
-            "PUT",
-            &format!("/v2/auth/{path}"),
-            &headers,
-            body.as_bytes(),
-        );
-        assert!(response.unwrap().status < 300, "{path}");
-    };
-    let import = "import --stop-writes --from-user=root:pw --user=root:pw";
-    for node in [&clusters.source, &clusters.standby] {
-        put(node, "users/root", r#"{"user": "root", "password": "pw"}"#);
-        put(node, "users/bob", r#"{"user": "bob", "password": "pw"}"#);
-        put(node, "roles/app", r#"{"role": "app"}"#);
-    }
-    let grant = r#"{"user": "bob", "grant": ["app"]}"#;
-    put(&clusters.source, "users/bob", grant);
-    put(&clusters.source, "enable", "");
-    assert_has(&clusters.fails(import), &["v2 users such as bob"]);
-    put(&clusters.standby, "users/bob", grant);
-    assert_has(&clusters.fails(import), &["v2 roles such as guest"]);
-    put(&clusters.standby, "enable", "");
-    assert_has(&clusters.fails(import), &["passwords of users such as bob"]);
-    ok(&clusters.dir, &clusters.line(&format!("{import} --partial")));
-}
-
-#[test]
-fn an_import_that_copies_no_passwords_ends_only_on_request() {
-    let clusters = Clusters::of(binary());
-    clusters.at_source("user add app:old");
-    clusters.at_standby("user add app:new");
-    clusters.new.put("own", "1", 0);
-    clusters.old.put("key", "1", 0);
-    let import = "import --stop-writes --replace";
-    assert_has(&clusters.fails(import), &["passwords of users such as app"]);
-    ok(&clusters.dir, &clusters.line(&format!("{import} --partial")));
-}
-
-#[test]
-fn clients_may_change_the_v2_keys_that_have_moved_first() {
-    requires!(Etcd34);
-    let clusters = Clusters::of(Binary::etcd34());
-    clusters.old.v2("PUT", "/app/x", "value=1");
-    ok(&clusters.dir, &clusters.line("import --v2"));
-    clusters.new.v2("PUT", "/app/x", "value=2");
-    ok(&clusters.dir, &clusters.line("import --stop-writes"));
-}
-
-#[test]
-fn an_import_notices_hidden_v2_keys_and_v2_users() {
-    requires!(Etcd34);
-    for program in [binary(), Binary::etcd34()] {
-        let clusters = Clusters::of(program);
-        let body = br#"{"user": "fleet", "password": "pw"}"#;
-        let json = [("Content-Type", "application/json")];
-        let added = http::request(clusters.source.address(), "PUT", "/v2/auth/users/fleet", &json, body);
-        assert_eq!(added.unwrap().status, 201);
-        clusters.new.put("own", "1", 0);
-        assert_has(&clusters.fails("import --stop-writes"), &["v2 users such as fleet"]);
-    }
-    let clusters = Clusters::of(binary());
-    clusters.old.v2("PUT", "/_coreos.com/fleet", "value=1");
-    clusters.new.put("own", "1", 0);
-    assert_has(&clusters.fails("import --stop-writes"), &["hidden v2 keys"]);
-}
-
-#[test]
-fn the_directory_of_a_fenced_member_gives_no_second_successor() {
-    let mut clusters = Clusters::of(binary());
-    ok(&clusters.dir, &clusters.line("import --stop-writes"));
-    clusters.source.terminate();
-    let line = format!(
-        "import --data-dir={} --to=second",
-        clusters.source.config.data_dir().display()
-    );
-    assert_has(&fails(&clusters.dir, &line), &["is fenced"]);
-}
-
-#[test]
-fn a_partial_import_leaves_the_v2_keys_of_quorate_behind() {
-    let clusters = Clusters::of(binary());
-    clusters.old.put("key", "1", 0);
-    clusters.old.v2("PUT", "/theirs", "value=1");
-    clusters.new.v2("PUT", "/own", "value=1");
-    ok(&clusters.dir, &clusters.line("import --stop-writes --partial"));
-    assert_eq!(clusters.new.keys(0).len(), 1);
-}
-
-#[test]
-fn no_cutover_leaves_the_v2_keys_of_quorate_behind() {
-    let clusters = Clusters::of(binary());
-    clusters.old.v2("PUT", "/theirs", "value=1");
-    clusters.new.v2("PUT", "/own", "value=1");
-    assert_has(
-        &clusters.fails("import --stop-writes"),
-        &["would leave data behind", "v2"],
-    );
-    clusters.old.put("not fenced", "1", 0);
-    clusters.new.put("no standby", "1", 0);
-}
-
-#[test]
-fn a_promotion_fails_until_the_v2_keys_of_etcd_have_followed() {
-    requires!(Etcd34);
-    let clusters = Clusters::of(Binary::etcd34());
-    clusters.old.v2("PUT", "/two", "value=1");
-    clusters.follow("standby run");
-    let promote = "standby promote --stop-writes";
-    assert_has(&clusters.fails(promote), &["is promoted, but lacks", "import --v2"]);
-    for command in ["import --v2", promote] {
-        ok(&clusters.dir, &clusters.line(command));
-    }
-    assert_eq!(clusters.new.v2_keys(), clusters.old.v2_keys());
-}
-
-#[test]
 fn a_newer_base_needs_no_more_quota_than_the_source() {
     let clusters = Clusters::start(binary(), "--quota-backend-bytes=4000000");
     for _ in 0..2 {
@@ -686,6 +442,18 @@ fn a_newer_base_needs_no_more_quota_than_the_source() {
         clusters.old.compact();
         clusters.follow("standby run");
     }
+    assert_eq!(clusters.new.state(), clusters.old.state());
+}
+
+/// The source lives close to its quota, and compacts only after these writes.
+#[test]
+fn old_revisions_and_deletions_need_no_more_quota_than_at_the_source() {
+    let clusters = Clusters::start(binary(), "--quota-backend-bytes=1000000");
+    (0..40).for_each(|nth| _ = clusters.old.put(&format!("/{nth:020000}"), "", 0));
+    clusters.follow("standby run");
+    clusters.old.send(delete("/", "0"));
+    (0..3).for_each(|_| _ = clusters.old.put("status", &noise(100_000), 0));
+    clusters.follow("standby run");
     assert_eq!(clusters.new.state(), clusters.old.state());
 }
 

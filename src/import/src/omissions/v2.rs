@@ -61,7 +61,7 @@ pub async fn find(from: &impl Cluster, to: &impl Cluster, is_quorate: bool) -> R
             (false, true) => "stop their clients, and run `quoratectl import --v2`",
             (false, false) => {
                 "stop their clients, and repeat their changes in the new cluster. Only if no client has written v2 keys there, \
-                 run `quoratectl import --v2 --replace`, which DELETES all of its v2 keys first"
+                 run `quoratectl import --v2 --replace` with your earlier prefixes, which first DELETES its v2 keys"
             }
         };
         omissions.push(format!("v2 keys such as {}, or changes to them ({remedy})", node.key));

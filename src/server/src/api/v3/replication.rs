@@ -116,17 +116,20 @@ async fn promote_and_jump(
     Ok(())
 }
 
-/// A standby keeps its old values until a newer base is complete, so both together may take twice the quota. Beyond that
+/// A standby can't compact by itself, and a refusal would end the replication. So only its live data must fit the quota. It may
+/// take a little over twice as much with old revisions, deletions, or its old values until a newer base is complete. Beyond that
 /// it raises no alarm, because the alarm would also refuse the parts with which a promotion takes the base back.
 async fn check_room(member: &Arc<Member>, part: &ChangesPart) -> Result<(), Status> {
     let cost = part.data.len() as u64;
-    let has_old_values = standby::following(&member.store).is_some_and(|standby| standby.revision > 0);
-    if !part.is_base || !has_old_values {
+    let store = &member.store;
+    let has_old_values = standby::following(store).is_some_and(|standby| standby.revision > 0);
+    let live_bytes = || store.quota_used_bytes().saturating_sub(store.history_size().file_bytes);
+    if !has_old_values || !part.is_base && member.limits.quota_bytes.is_some_and(|quota| live_bytes() >= quota) {
         return member.check_quota(cost).await;
     }
     member.wait_for_disk_space().await?;
     let quota = member.limits.quota_bytes.filter(|_| part.growth_bytes > 0);
-    let fits = |used: u64| quota.is_none_or(|quota| used.saturating_add(cost) / 2 < quota);
+    let fits = |used: u64| quota.is_none_or(|quota| used.saturating_add(cost) / 9 * 4 < quota);
     let deadline = Instant::now() + member.limits.request_timeout;
     // Queued values count in full until their commit has compressed them.
     while !fits(member.store.quota_used_bytes()) {
