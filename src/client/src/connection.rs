@@ -23,7 +23,7 @@ use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::http::{Client as HttpClient, Proxies};
-use crate::preface::{self, Preface};
+use crate::preface::{self, Greeting, Preface};
 use crate::socket::{self, DialError, Stream};
 
 /// How often an idle request stream pings the server. etcd's server refuses clients that ping more
@@ -61,7 +61,7 @@ pub struct Target {
 }
 
 /// Connects to `target`. The caller sets the deadline.
-pub async fn open(target: &Target) -> Result<(Channel, Closed), Error> {
+pub async fn open(target: &Target) -> Result<(Channel, Greeting, Closed), Error> {
     let url = &target.url;
     let io = socket_or_tunnel(url, target.address).await?;
     let io = socket::secure(url, target.tls.as_ref(), Alpn::H2, io).await?;
@@ -80,6 +80,7 @@ pub async fn open(target: &Target) -> Result<(Channel, Closed), Error> {
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(4 << 20);
     let (preface, accepted) = Preface::new(url.is_tls(), target.has_alternatives);
+    let greeting = preface.greeting.clone();
     let connection = Connection {
         io,
         preface,
@@ -90,7 +91,7 @@ pub async fn open(target: &Target) -> Result<(Channel, Closed), Error> {
         .await;
     let channel = channel.map_err(Error::Handshake)?;
     accepted.await?;
-    Ok((channel, closed))
+    Ok((channel, greeting, closed))
 }
 
 /// Uses the proxy of the environment, as gRPC's Go library does. A given address is dialled directly.

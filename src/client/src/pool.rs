@@ -14,6 +14,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::connection::{self, Target};
+use crate::preface::Greeting;
 use crate::status;
 
 /// How long a dial may take, with the TLS handshake.
@@ -49,6 +50,7 @@ pub struct PooledChannel {
     /// Held while a request logs in here, so that the others wait for its token instead of fetching their own.
     pub login: Arc<Mutex<()>>,
     opened_at: Instant,
+    greeting: Greeting,
 }
 
 type Links = Arc<watch::Sender<Vec<Link>>>;
@@ -107,7 +109,9 @@ impl Pool {
                     Link::Open(pooled) => Some(pooled),
                     Link::Dialling | Link::Down(_) => None,
                 });
-                let open: Vec<_> = channels.collect();
+                // A member that starts, or waits for its cluster, would hold the request until its timeout.
+                let (serving, silent): (Vec<_>, Vec<_>) = channels.partition(|pooled| pooled.greeting.has_arrived());
+                let open = if serving.is_empty() { silent } else { serving };
                 Ok(open[self.round_robin.fetch_add(1, Ordering::Relaxed) % open.len()].clone())
             }
             Ok(Err(_)) | Err(_) => Err(self.unreachable()),
@@ -171,7 +175,7 @@ async fn maintain_connection(at: usize, target: Target, links: Links, opened: Ar
     for number in 0.. {
         let began = Instant::now();
         match tokio::time::timeout(DIAL_TIMEOUT, connection::open(&target)).await {
-            Ok(Ok((channel, closed))) => {
+            Ok(Ok((channel, greeting, closed))) => {
                 let id = ConnectionId { endpoint: at, number };
                 // Before a request can use the connection.
                 opened.fetch_add(1, Ordering::Relaxed);
@@ -180,6 +184,7 @@ async fn maintain_connection(at: usize, target: Target, links: Links, opened: Ar
                     id,
                     login: Arc::default(),
                     opened_at: Instant::now(),
+                    greeting,
                 }));
                 // A connection that was taken out of use may stay open, for example under a watch.
                 let mut links = links.subscribe();

@@ -3,6 +3,8 @@
 //! A finished handshake proves nothing: with TLS 1.3, the server refuses a client certificate only afterwards.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -33,10 +35,21 @@ pub enum Error {
     Dropped,
 }
 
+/// Whether the server has sent anything on a connection.
+#[derive(Clone, Debug, Default)]
+pub struct Greeting(Arc<AtomicBool>);
+
+impl Greeting {
+    pub fn has_arrived(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
 /// Observes the reads and writes of a connection until the server's HTTP/2 preface arrives.
 pub struct Preface {
     outcome: Option<oneshot::Sender<Result<(), Error>>>,
     is_tls: bool,
+    pub greeting: Greeting,
 }
 
 impl Preface {
@@ -56,11 +69,20 @@ impl Preface {
             }
         };
         let outcome = Some(sender);
-        (Self { outcome, is_tls }, accepted)
+        let greeting = Greeting::default();
+        (
+            Self {
+                outcome,
+                is_tls,
+                greeting,
+            },
+            accepted,
+        )
     }
 
     pub fn on_read(&mut self, result: Result<&[u8], &io::Error>) {
         if let Some(sender) = self.outcome.take() {
+            self.greeting.0.store(true, Ordering::Release);
             // The dial may have stopped waiting.
             let _ = sender.send(self.check(result));
         }
