@@ -261,6 +261,7 @@ fn values_that_take_twice_their_size_in_the_file_raise_no_alarm() {
         config
             .flag("--prefix-quotas=/a/=500K")
             .flag("--quota-backend-bytes=8Mi")
+            .flag(support::KEEP_HISTORY)
     });
     let gateway = Gateway::of(&test.node);
     let puts = Vec::from_iter((0..120).map(|key| put_op(&format!("/a/{key}"), 2100)));
