@@ -254,9 +254,16 @@ impl DataDir {
         paths.record()?;
         let holds_data = paths.holds_data()?;
         let of_member = |name: &str| {
-            ["boot", "identity.json", place::NAME, "promise.json", "store.redb"]
-                .iter()
-                .any(|file| name.starts_with(file))
+            [
+                "boot",
+                "identity.json",
+                "peers",
+                place::NAME,
+                "promise.json",
+                "store.redb",
+            ]
+            .iter()
+            .any(|file| name.starts_with(file))
         };
         permissions::create_dir(&paths.member, DirKind::Created, holds_data, |name| {
             name == "wal" || of_member(name)
