@@ -64,17 +64,21 @@ impl Member {
         let history = store.history_size();
         let volume = store.volume();
         let revision = store.revision().0;
+        let room = volume.file + volume.available.unwrap_or(0);
+        let wal = self.node.wal();
+        let log_bytes = wal.segments() as u64 * wal.segment_bytes();
         let mut recent = self.reclaimer.recent.lock();
-        recent.record(
-            std::time::Instant::now(),
-            revision,
-            volume.file + volume.available.unwrap_or(0),
-        );
-        // A full store gets nothing of the free space: that is the reserve's, or for tombstones.
+        recent.record(std::time::Instant::now(), revision, room + log_bytes);
         let volume_bytes = if store.is_full() {
-            volume.file
+            // Writes are refused, so the space that is still free is of no use to them.
+            store.quota_used_bytes()
         } else {
-            recent.volume_bytes()
+            // What the log has taken meanwhile does not come back. That includes its next segment and its spare.
+            room.max(
+                recent
+                    .volume_bytes()
+                    .saturating_sub(log_bytes + 2 * wal.segment_bytes()),
+            )
         };
         let settled_revision = recent.settled_revision();
         drop(recent);

@@ -33,7 +33,7 @@ impl Recent {
         self.before.revision
     }
 
-    /// The most room that the store has had on its volume. A replaced file is freed gradually, and that must cost no history.
+    /// The most room that the store and the log have had. A replaced file is freed gradually, and that must cost no history.
     pub fn volume_bytes(&self) -> u64 {
         self.before.volume_bytes.max(self.current.volume_bytes)
     }
