@@ -111,6 +111,7 @@ impl Shared {
         request: VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, Fatal<TypeConfig>> {
         let contact = *self.last_contact.lock();
+        let leader_term = contact.map(|contact| contact.term);
         let contact = contact.filter(|contact| contact.term == self.voted.term());
         match contact {
             // A leader does not campaign, so this one has restarted before a dial could be refused.
@@ -128,8 +129,10 @@ impl Shared {
         }
         let response = self.raft.pre_vote(request).await;
         let mut response = response.map_err(|error| error.into_fatal().unwrap_or(Fatal::Stopped))?;
-        // Checked last, because the request may have waited in openraft's queue for the sync of a vote.
-        response.vote_granted &= !self.awaits_winner();
+        // Checked last, because the request may have waited in openraft's queue for the sync of a vote. The winner's
+        // first message may be behind it in that queue, so openraft does not know of the new leader yet.
+        let has_new_leader = self.last_contact.lock().map(|contact| contact.term) > leader_term;
+        response.vote_granted &= !self.awaits_winner() && !has_new_leader;
         if response.vote_granted {
             self.timings.record_pre_vote(self.priorities.rank_of(candidate));
         }
