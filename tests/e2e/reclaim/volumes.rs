@@ -16,13 +16,13 @@ fn reserve_mib(node: &Node) -> u64 {
 fn two_members_rewrite_more_than_their_volumes_hold() {
     requires!(Mounts);
     let dirs = [TestDir::new(), TestDir::new()];
-    let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), 256));
+    let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), 768));
     let data_dir = |dir: &TestDir| format!("--data-dir={}", dir.path().join("data").display());
     let options = Cluster::of(&binary()).members(2).flag("--memory-limit=128MiB");
     let options = options.flag_of(0, &data_dir(&dirs[0])).flag_of(1, &data_dir(&dirs[1]));
     let mut cluster = options.start();
     cluster.wait_leader();
-    for number in 0..600 {
+    for number in 0..1800 {
         let rpc = cluster[number % 2].rpc();
         wait_for(async move { put_at(&rpc, format!("{}", number % 20), noise(500_000)).await });
     }
