@@ -64,10 +64,11 @@ pub fn cause(member: &Member) -> Option<String> {
     let connected = member.node.connected(Duration::ZERO);
     let members = member.node.members().into_iter();
     let unlinked = members.filter(|listed| !connected.contains(&listed.id));
-    let unlinked = Vec::from_iter(unlinked.map(|listed| match &listed.name[..] {
+    let mut unlinked = Vec::from_iter(unlinked.map(|listed| match &listed.name[..] {
         "" => MemberId(listed.id).to_string(),
         _ => listed.name,
     }));
+    unlinked.sort();
     Some(if outage == Outage::CutOff && !unlinked.is_empty() {
         let unlinked = unlinked.join(", ");
         format!("{outage}. It has no link to {unlinked}: check that they run, and that the peer ports are open")
