@@ -109,6 +109,8 @@ pub struct Admission {
     started: Instant,
     overhead: Overhead,
     connections: Registry,
+    /// New connections wait for a slot, at least until this time.
+    crowded_until_millis: AtomicU64,
     authenticated: Budgets,
     anonymous: Budgets,
     responses: Queue,
@@ -154,6 +156,7 @@ impl Admission {
             started: Instant::now(),
             overhead: Overhead::new(),
             connections: Registry::default(),
+            crowded_until_millis: AtomicU64::new(0),
             authenticated: Budgets::new(),
             anonymous: Budgets::new(),
             responses: Queue::new(),
@@ -184,6 +187,12 @@ impl Admission {
             ("bodies", self.authenticated.body_bytes() + self.anonymous.body_bytes()),
             ("responses", self.responses.account.used()),
         ]
+    }
+
+    /// Records that a new connection waits for a slot, and that the caller reports again within `interval`.
+    pub(crate) fn record_crowd(&self, interval: Duration) {
+        let until = self.now_millis() + 2 * interval.as_millis() as u64;
+        self.crowded_until_millis.store(until, Ordering::Relaxed);
     }
 
     fn now_millis(&self) -> u64 {

@@ -1,15 +1,17 @@
 //! A member that can't serve sends its clients to the others.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 
+use futures_util::future::join_all;
+use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
-use quorate_kit::{Cluster, http, requires, wait};
+use quorate_kit::{Cluster, Rpc, http, requires, wait};
 use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse};
 
-use super::{members, query};
+use super::{members, millis, query};
 use crate::quoratectl;
-use crate::support::PUT;
+use crate::support::{PUT, get};
 
 const CUT_OFF: usize = 2;
 const CAUSE: &str = "this member is cut off, and reaches no leader. It has no link to m0, m1";
@@ -61,7 +63,8 @@ fn assert_turns_clients_away(cluster: &mut Cluster) {
 fn a_member_that_is_cut_off_holds_no_calls_before_and_after_a_restart() {
     requires!(Procfs, Etcd34);
     let mut cluster = members(3).with_links().flag("--enable-v2").start();
-    cluster.wait_equal();
+    // After this write, the member knows the names that the others have published.
+    cluster[CUT_OFF].etcdctl().ok(&["put", "key", "value"]);
     cluster.links().isolate(CUT_OFF);
     cluster.wait_leader_without(&[CUT_OFF]);
     assert_turns_clients_away(&mut cluster);
@@ -74,4 +77,28 @@ fn a_member_that_is_cut_off_holds_no_calls_before_and_after_a_restart() {
     cluster.links().heal_all();
     cluster[CUT_OFF].wait_ready();
     cluster[CUT_OFF].etcdctl().ok(&["put", "key", "healed"]);
+}
+
+#[test]
+fn a_client_that_is_turned_away_keeps_its_slot_at_a_crowded_member() {
+    requires!(Procfs, program("prlimit"));
+    let mut cluster = members(3).with_links().prepare();
+    cluster[CUT_OFF].config.wrapper = ["prlimit", "--nofile=250"].map(Into::into).into();
+    cluster.start_all();
+    let client = cluster[CUT_OFF].rpc();
+    let put = || query::<PutResponse>(&client, PUT, &PutRequest::new("key", "value", 0));
+    put().unwrap();
+    let url = cluster[CUT_OFF].config.client_url();
+    let read = |rpc: Rpc| async move { tokio::time::timeout(millis(1500), get(&rpc, "key")).await.is_ok() };
+    let host = |number: u8| IpAddr::from([127, 0, 1, 1 + number % 10]);
+    let crowd = Vec::from_iter((0..120).map(|number| Rpc::from_address(&url, host(number))));
+    let served = wait_for(join_all(crowd.iter().cloned().map(read)));
+    assert!(served.contains(&false), "no client waits");
+
+    cluster.links().isolate(CUT_OFF);
+    wait::until("the client to be turned away", LIMIT, || {
+        (put().err()?.message() == "there is no connection available").then_some(())
+    });
+    cluster.links().heal_all();
+    wait::until("a write of the same client", LIMIT, || put().ok());
 }

@@ -181,6 +181,12 @@ impl Connection {
         self.unsent.load(Relaxed) > 0 && self.active_millis.load(Relaxed) + STALLED_MILLIS <= now_millis
     }
 
+    /// Whether the client would get a slot for a new connection. If not, it keeps this one when it is turned away: the other
+    /// members are probably as crowded, so it would be locked out of all.
+    pub(crate) fn is_replaceable(&self) -> bool {
+        self.admission.now_millis() >= self.admission.crowded_until_millis.load(Relaxed)
+    }
+
     pub(crate) fn refusals(&self) -> &Refusals {
         &self.admission.refusal_log
     }

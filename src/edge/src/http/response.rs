@@ -52,10 +52,7 @@ pub fn typed(status: StatusCode, content_type: &'static str, body: String) -> Re
 pub struct BreakOff;
 
 /// Does what [`BreakOff`] asks for.
-pub(crate) fn break_off_if_marked(response: Response) -> Response {
-    if response.extensions().get::<BreakOff>().is_none() {
-        return response;
-    }
+pub(crate) fn break_off(response: Response) -> Response {
     let failure = stream::once(async {
         // Lets the library send the text first.
         tokio::task::yield_now().await;

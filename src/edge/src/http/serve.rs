@@ -33,7 +33,7 @@ use tokio::time::Sleep;
 
 use self::socket::{Phase, Socket, State};
 use super::body::{ResponseBody, drain};
-use super::response::{BreakOff, break_off_if_marked, plain_error};
+use super::response::{BreakOff, break_off, plain_error};
 use super::service::header_bytes;
 use super::websocket::{self, Upgrade};
 use super::{HttpService, RequestBody};
@@ -201,7 +201,10 @@ impl Http1 {
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(break_off_if_marked(response).map(|body| TrackedBody {
+        if response.extensions().get::<BreakOff>().is_some() && self.connection.is_replaceable() {
+            response = break_off(response);
+        }
+        Ok(response.map(|body| TrackedBody {
             body: ResponseBody::new(body, admitted.ok()),
             _busy: busy,
         }))

@@ -88,10 +88,13 @@ impl<A> Listener<A> {
                     record(Limit::Connections, "its connections leave no room for others");
                     return None;
                 }
-                Err(_) => record(
-                    Limit::AllConnections,
-                    "the limit on open files or on memory allows no more",
-                ),
+                Err(_) => {
+                    self.admission.record_crowd(WAIT_INTERVAL);
+                    record(
+                        Limit::AllConnections,
+                        "the limit on open files or on memory allows no more",
+                    );
+                }
             }
         }
     }

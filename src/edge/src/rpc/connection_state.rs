@@ -114,7 +114,7 @@ impl ConnectionState {
     /// Records that a call was turned away. A client that uses one connection at a time, or a load balancer, gets to
     /// another member only by a new connection.
     pub(crate) fn turned_away(&self) {
-        if self.opened.elapsed() >= RECONNECT_INTERVAL {
+        if self.opened.elapsed() >= RECONNECT_INTERVAL && self.admitted.is_replaceable() {
             self.unwanted.cancel();
         }
     }
