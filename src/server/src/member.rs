@@ -4,6 +4,7 @@
 use crate::access::authentication::Users;
 use crate::outage;
 use crate::quota::NospaceProposal;
+use crate::quota::disk::{Shortage, disk_full};
 use crate::quota::memory::{Full, MemoryQuota};
 use crate::readers::Readers;
 use crate::reclaim::{Demand, Reclaimer};
@@ -44,7 +45,7 @@ use tokio::sync::{Mutex, Semaphore, watch};
 pub fn refused(error: ProposeError) -> Status {
     match error {
         ProposeError::TooManyRequests => Error::TooManyRequests.into(),
-        ProposeError::NoSpace => crate::quota::disk_full(),
+        ProposeError::NoSpace => disk_full(),
         ProposeError::Unknown => Error::Timeout.into(),
         ProposeError::Stopped => Error::Stopped.into(),
     }
@@ -121,6 +122,7 @@ pub struct Member {
     /// Whether the gRPC health service reports "serving".
     pub serving: watch::Sender<bool>,
     pub nospace_proposal: NospaceProposal,
+    pub shortage: Shortage,
     pub reclaimer: Reclaimer,
     pub memory_quota: MemoryQuota,
     pub tenants: Tenants,
@@ -184,6 +186,7 @@ impl Member {
             defragmentation: Arc::default(),
             serving,
             nospace_proposal: NospaceProposal::default(),
+            shortage: Shortage::default(),
             reclaimer: Reclaimer::default(),
             memory_quota: MemoryQuota::new(plan),
         }
@@ -266,7 +269,13 @@ impl Member {
     /// [`crate::access`].
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
         outage::turn_away(self).await?;
-        self.submit(principal, command).await
+        match self.submit(principal, command).await {
+            // Boxed, because few writes get here.
+            Err(status) if status.limit() == Some(Limit::DiskFull) => {
+                Box::pin(self.repeat_until_space(|| self.submit(principal, command))).await
+            }
+            outcome => outcome,
+        }
     }
 
     async fn submit(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {

@@ -1,8 +1,9 @@
 //! The quota of the backend (`--quota-backend-bytes`): refuses writes beyond it once nothing can be
 //! [reclaimed](crate::reclaim), and reports that with the NOSPACE alarm for as long as it lasts.
 //!
-//! [`memory`] is the quota of the state that stays in memory.
+//! [`memory`] is the quota of the state that stays in memory, and [`disk`] is about a full volume.
 
+pub mod disk;
 pub mod memory;
 
 use crate::member::Member;
@@ -11,7 +12,6 @@ use parking_lot::Mutex;
 use quorate_room::ledger::Step;
 use quorate_room::usage::{bytes_to_end_alarm, is_exhausted};
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
-use quorate_types::refusal::Limit;
 use quorate_types::{Error, MemberId, Status};
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,11 +33,6 @@ pub struct NospaceProposal {
     refused_bytes: Mutex<Option<u64>>,
 }
 
-/// etcd's clients know only the error of the quota.
-pub fn disk_full() -> Status {
-    Status::from(Error::NoSpace).because_of(Limit::DiskFull)
-}
-
 impl Member {
     /// Refuses a request that would take the store over its quota, and raises the alarm that makes all members refuse
     /// writes. Requests with cost 0 pass, because only they can free space. They are refused later if the log is almost
@@ -57,15 +52,6 @@ impl Member {
         }
         // Boxed, so that the future of each write stays small.
         Box::pin(self.check_after_commits(cost, quota)).await
-    }
-
-    fn has_disk_space(&self) -> bool {
-        !self.store.is_full() && !self.node.is_log_full()
-    }
-
-    pub async fn wait_for_disk_space(&self) -> Result<(), Status> {
-        let has_space = self.has_disk_space() || self.make_room(Demand::default(), || self.has_disk_space()).await;
-        has_space.then_some(()).ok_or_else(disk_full)
     }
 
     fn fits(&self, cost: u64, quota: u64) -> bool {

@@ -177,7 +177,7 @@ impl Member {
         let waiting = async {
             loop {
                 // Before the check, because the space may become free between the two.
-                let is_reclaiming = self.reclaim(demand).await.is_some() || self.is_about_to_free_volume();
+                let is_reclaiming = self.reclaim(demand).await.is_some();
                 if fits() {
                     return true;
                 }
@@ -191,12 +191,7 @@ impl Member {
         timeout_at(deadline, waiting).await.unwrap_or(false)
     }
 
-    fn is_about_to_free_volume(&self) -> bool {
-        let store = &self.store;
-        store.is_full() && (self.is_defragmenting() || store.volume().should_shrink())
-    }
-
-    fn is_defragmenting(&self) -> bool {
+    pub fn is_defragmenting(&self) -> bool {
         self.counts.defragmenting.get() > 0
     }
 }

@@ -13,27 +13,16 @@ fn reserve_mib(node: &Node) -> u64 {
 }
 
 #[test]
-fn two_members_rewrite_more_than_their_volumes_hold() {
-    requires!(Mounts);
-    rewrite_on_volumes(768, 1800);
-}
-
-#[test]
-#[ignore = "an open fault: a fast writer can outrun the compaction, and is refused"]
 fn two_members_rewrite_more_than_their_small_volumes_hold() {
     requires!(Mounts);
-    rewrite_on_volumes(256, 600);
-}
-
-fn rewrite_on_volumes(volume_mib: u32, writes: usize) {
     let dirs = [TestDir::new(), TestDir::new()];
-    let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), volume_mib));
+    let _small = dirs.each_ref().map(|dir| Tmpfs::mount(dir.path(), 256));
     let data_dir = |dir: &TestDir| format!("--data-dir={}", dir.path().join("data").display());
     let options = Cluster::of(&binary()).members(2).flag("--memory-limit=128MiB");
     let options = options.flag_of(0, &data_dir(&dirs[0])).flag_of(1, &data_dir(&dirs[1]));
     let mut cluster = options.start();
     cluster.wait_leader();
-    for number in 0..writes {
+    for number in 0..600 {
         let rpc = cluster[number % 2].rpc();
         wait_for(async move { put_at(&rpc, format!("{}", number % 20), noise(500_000)).await });
     }
