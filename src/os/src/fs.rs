@@ -2,8 +2,8 @@
 //! removed files gradually.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,16 @@ pub fn is_copied_on_write(file: &File) -> io::Result<bool> {
 /// Opens an existing file for aligned writes that bypass the page cache. If this fails, use ordinary writes.
 pub fn open_direct(path: &Path) -> io::Result<File> {
     sys::open_direct(path)
+}
+
+/// Reads what the device has, and leaves the page cache as it is. A file system without direct I/O gets an ordinary read.
+pub fn read_past_cache(file: &File, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    match sys::read_direct(file, offset, out) {
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
+            file.read_exact_at(out, offset)
+        }
+        result => result,
+    }
 }
 
 /// Makes a range inside the file read as zeros. Punches a hole where that is possible, and writes zeros elsewhere.

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::SocketAddr;
@@ -51,6 +52,26 @@ pub fn is_copied_on_write(file: &File) -> io::Result<bool> {
 pub fn open_direct(path: &Path) -> io::Result<File> {
     let flags = OFlags::DIRECT.bits().cast_signed();
     OpenOptions::new().write(true).custom_flags(flags).open(path)
+}
+
+pub fn read_direct(file: &File, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    const BLOCK: usize = 4096;
+    // Opened again, because a duplicate of the descriptor would share the flag.
+    let direct = OpenOptions::new()
+        .read(true)
+        .custom_flags(OFlags::DIRECT.bits().cast_signed())
+        .open(format!("/proc/self/fd/{}", file.as_raw_fd()))
+        .map_err(|error| io::Error::new(io::ErrorKind::Unsupported, error))?;
+    // The offset, the length and the buffer's address must be multiples of a block.
+    let skipped = (offset % BLOCK as u64) as usize;
+    let len = (skipped + out.len()).next_multiple_of(BLOCK);
+    let mut memory = vec![0; len + BLOCK];
+    let start = memory.as_ptr().align_offset(BLOCK);
+    let blocks = &mut memory[start..start + len];
+    let read = retry_on_intr(|| rustix::io::pread(&direct, &mut *blocks, offset - skipped as u64))?;
+    let wanted = blocks[..read].get(skipped..skipped + out.len());
+    out.copy_from_slice(wanted.ok_or(io::ErrorKind::UnexpectedEof)?);
+    Ok(())
 }
 
 pub fn zero_range(file: &File, offset: u64, len: u64) -> io::Result<()> {

@@ -70,6 +70,11 @@ pub trait File: fmt::Debug + Send + Sync + 'static {
     /// Fills `buf` from `offset`; `UnexpectedEof` if the file ends too early. Sees every earlier write, synced or not.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
 
+    /// Like [`read_at`](File::read_at), but from the device, whose bytes may differ from those in the page cache.
+    fn read_past_cache(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_at(buf, offset)
+    }
+
     /// Writes all of `bytes` at `offset`, and lengthens the file if needed. Nothing is durable yet: a power loss may
     /// keep some of the written sectors and lose others. After an error, any part may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;

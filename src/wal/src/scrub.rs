@@ -15,9 +15,18 @@ const SLICE_BYTES: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub struct Scrub {
     next: Option<Location>,
+    skips_cache: bool,
 }
 
 impl Scrub {
+    /// With `skips_cache`, the pass reads from the device, and not from the page cache.
+    pub fn new(skips_cache: bool) -> Self {
+        Self {
+            next: None,
+            skips_cache,
+        }
+    }
+
     pub(crate) fn step(&mut self, shared: &Shared) -> Result<ControlFlow<()>, Error> {
         let (files, synced) = {
             let core = shared.core.lock();
@@ -42,7 +51,7 @@ impl Scrub {
             Some(next) => previous_end(&next),
             None => Ok(synced.offset),
         };
-        match checked.and_then(|end| check(&segment, from.map_or(0, |from| from.offset), end)) {
+        match checked.and_then(|end| check(&segment, from.map_or(0, |from| from.offset), end, self.skips_cache)) {
             Ok(next) => self.next = Some(next),
             // The segment was purged meanwhile, and its file may have been reused.
             Err(_) if !shared.core.lock().files.contains_key(&segment.id) => {}
@@ -64,12 +73,13 @@ fn previous_end(segment: &Segment) -> Result<u64, Error> {
 }
 
 /// Checks one slice of the records before `end`, and returns where the next one begins.
-fn check(segment: &Segment, from: u64, end: u64) -> Result<Location, Error> {
+fn check(segment: &Segment, from: u64, end: u64, skips_cache: bool) -> Result<Location, Error> {
     let id = segment.id;
     if end > segment.bytes || segment.bytes < HEADER as u64 {
         return Err(Error::corruption(id, segment.bytes, "the file was cut short"));
     }
     let mut window = Window::new(segment, SLICE_BYTES.min(end));
+    window.skips_cache = skips_cache;
     let is_valid = |header| format::check_header(header, id, segment.bytes).is_ok();
     if from == 0 && !window.get(0, HEADER)?.first_chunk().is_some_and(is_valid) {
         return Err(Error::corruption(id, 0, "its header is not valid"));

@@ -5,14 +5,15 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use quorate_kit::background::wait_for;
+use quorate_kit::volume::Volume;
 use quorate_kit::wait::until;
-use quorate_kit::{Cluster, Node};
+use quorate_kit::{Cluster, Node, requires};
 use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse, RangeRequest, RangeResponse};
 use tonic::{Code, Status};
 
 use super::{members, others, query};
 use crate::auto::{WAIT_TIMEOUT, wait_for_log};
-use crate::support::noise;
+use crate::support::{TestDir, noise};
 
 /// The start reads all keys, and no value.
 const KEY: &str = "needle-in-a-haystack";
@@ -28,7 +29,7 @@ fn file(node: &Node, name: &str) -> PathBuf {
 fn flip(path: &Path, text: &str) {
     let places = until("the text to be in the file", WAIT_TIMEOUT, || {
         let bytes = fs::read(path).unwrap();
-        let places = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())));
+        let places = Vec::from_iter(memchr::memmem::find_iter(&bytes, text));
         (!places.is_empty()).then_some(places)
     });
     let file = File::options().write(true).open(path).unwrap();
@@ -54,7 +55,10 @@ fn get(node: &Node, key: &'static str) -> Result<String, Status> {
 
 /// The long values keep later commits away from the page of [`VALUE`].
 fn filled(size: usize) -> Cluster {
-    let mut cluster = members(size).start();
+    fill(members(size).start())
+}
+
+fn fill(mut cluster: Cluster) -> Cluster {
     put(&cluster, 0, "before", &noise(20_000));
     put(&cluster, 0, KEY, VALUE);
     put(&cluster, 0, "neighbour", "intact");
@@ -155,6 +159,29 @@ fn the_scrub_finds_corruption_in_a_leaders_store_and_in_a_log() {
     cluster[follower].kill();
     cluster[follower].relaunch();
     wait_whole(&mut cluster[follower]);
+}
+
+/// The bits flip in the image below the file system, so the page cache keeps the right bytes until the volume is gone.
+#[test]
+fn a_sole_member_rewrites_what_is_corrupt_only_on_the_device() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let volume = Volume::create(dir.path(), 160 << 20).unwrap();
+    let data = volume.path.join("data");
+    let mut cluster = fill(members(1).flag(&format!("--data-dir={}", data.display())).start());
+    // A restart commits the store.
+    cluster[0].terminate();
+    cluster[0].restart();
+    flip(&dir.path().join("volume.img"), VALUE);
+    let segment = data.join("member/wal/0000000000000001.wal");
+    until("both repairs", 4 * WAIT_TIMEOUT, || {
+        (cluster[0].log().contains("finished defragment") && !segment.exists()).then_some(())
+    });
+    cluster[0].terminate();
+    let store = File::open(data.join("member/store.redb")).unwrap();
+    quorate_os::fs::evict_from_cache(&store).unwrap();
+    cluster[0].restart();
+    assert_eq!(get(&cluster[0], KEY).unwrap(), VALUE);
 }
 
 #[test]

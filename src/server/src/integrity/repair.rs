@@ -110,7 +110,7 @@ async fn do_without_copy(member: &Arc<Member>) {
 
 /// Ends the store's need of a copy if the corruption has cost no value.
 async fn examine(member: &Arc<Member>) -> anyhow::Result<()> {
-    let in_pages = scrub::pages(member).await?;
+    let in_pages = scrub::pages(member, false).await?;
     if let Some(damage) = in_pages.as_ref().filter(|damage| !damage.is_confined) {
         // To read all values now could end the member.
         error!(

@@ -1,6 +1,9 @@
 //! Reads the store and the log again and again, so that corruption is found while the peers still have good copies.
 //!
 //! The pauses are random, so members scrub at different times. They grow with the time that the disk takes.
+//!
+//! The page cache can hide a fault of the device until the machine restarts, and a power cut restarts all members at once. So
+//! some passes read past the cache. They are rare, because each page then costs the device an operation.
 
 use crate::member::Member;
 use quorate_store::backend::{Damage, PageScrub, ValueScrub};
@@ -19,44 +22,63 @@ const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(125);
 /// So that one hang of the disk does not suspend the scrub for long.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The time between two passes that read past the page cache is this many times that of the last one, and at least the minimum.
+const DEVICE_REST_FACTOR: u32 = 10;
+const DEVICE_REST_MIN: Duration = Duration::from_secs(3600);
 
 /// Runs until the future is dropped. The store records what this finds in it, and [`super::repair`] acts on that.
 pub async fn run(member: Arc<Member>) {
     rest(FIRST_REST).await;
     // Only an earlier process can have left a corrupt value in a valid page without a record of it.
     let mut has_checked_values = false;
+    let mut device_pass_at = None;
+    let mut has_found_on_device = false;
     loop {
         let begun = Instant::now();
+        // Not the first pass, so that it ends soon.
+        let skips_cache = device_pass_at.is_some_and(|at| at <= begun);
         if member.store.damage().is_none() {
-            let is_intact = matches!(pages(&member).await, Ok(None));
-            has_checked_values = has_checked_values || is_intact && values(&member).await.is_ok();
+            // No peer has sent a copy, and the repair has found nothing wrong. So only the cache has the right bytes.
+            if std::mem::take(&mut has_found_on_device)
+                && let Err(status) = crate::defragment::on_request(&member).await
+            {
+                warn!(error = %status.message, "could not rewrite a store that is corrupt on its device");
+            }
+            let found = pages(&member, skips_cache).await;
+            has_found_on_device = skips_cache && matches!(found, Ok(Some(_)));
+            has_checked_values = has_checked_values || matches!(found, Ok(None)) && values(&member).await.is_ok();
         }
-        if let Err(error) = log(&member).await {
+        if let Err(error) = log(&member, skips_cache).await {
             // The next start would fail at the same place, and a purge may remove it before then.
             let error = format!("{:#}", anyhow::Error::new(error));
             warn!(error, "a part of the log can't be read");
         }
-        debug!(took = ?begun.elapsed(), "scrubbed the store and the log");
-        rest(begun.elapsed().max(REST_MIN)).await;
+        let took = begun.elapsed();
+        debug!(?took, skips_cache, "scrubbed the store and the log");
+        if skips_cache {
+            device_pass_at = Some(Instant::now() + (took * DEVICE_REST_FACTOR).max(DEVICE_REST_MIN));
+        }
+        device_pass_at.get_or_insert(begun);
+        rest(if skips_cache { REST_MIN } else { took.max(REST_MIN) }).await;
     }
 }
 
 /// The worst corruption in the pages of the store.
-pub(super) async fn pages(member: &Member) -> anyhow::Result<Option<Damage>> {
+pub(super) async fn pages(member: &Member, skips_cache: bool) -> anyhow::Result<Option<Damage>> {
     let store = member.store.clone();
-    let scrub = paced(move |scrub: &mut PageScrub| store.scrub_pages(scrub)).await?;
+    let scrub = paced(PageScrub::new(skips_cache), move |scrub| store.scrub_pages(scrub)).await?;
     Ok(scrub.found)
 }
 
 /// The values that can't be read.
 pub(super) async fn values(member: &Member) -> anyhow::Result<ValueScrub> {
     let store = member.store.clone();
-    paced(move |scrub| store.scrub_values(scrub)).await
+    paced(ValueScrub::default(), move |scrub| store.scrub_values(scrub)).await
 }
 
-async fn log(member: &Member) -> Result<(), wal::Error> {
+async fn log(member: &Member, skips_cache: bool) -> Result<(), wal::Error> {
     let log = member.node.wal().clone();
-    match paced(move |scrub| log.scrub(scrub))
+    match paced(wal::Scrub::new(skips_cache), move |scrub| log.scrub(scrub))
         .await
         .map_err(anyhow::Error::downcast::<wal::Error>)
     {
@@ -72,12 +94,14 @@ async fn log(member: &Member) -> Result<(), wal::Error> {
 }
 
 /// Runs the slices of one pass, each on a thread that may block.
-async fn paced<S, E>(slice: impl Fn(&mut S) -> Result<ControlFlow<()>, E> + Clone + Send + 'static) -> anyhow::Result<S>
+async fn paced<S, E>(
+    mut state: S,
+    slice: impl Fn(&mut S) -> Result<ControlFlow<()>, E> + Clone + Send + 'static,
+) -> anyhow::Result<S>
 where
-    S: Default + Send + 'static,
+    S: Send + 'static,
     E: std::error::Error + Send + Sync + 'static,
 {
-    let mut state = S::default();
     loop {
         let slice = slice.clone();
         let work = move || {

@@ -39,6 +39,10 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
     /// Fills `out` from `offset`. Reading beyond the end is an error.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
+    /// Like [`Disk::read`], but from the device, whose bytes may differ from those in the page cache.
+    fn read_past_cache(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.read(offset, out)
+    }
     /// Reads the first data from `offset` on into the page cache, at most as much as `buffer` holds. Returns the offset
     /// behind them. `None` at the end, after an error, and for a disk without a cache.
     fn warm(&self, _offset: u64, _buffer: &mut [u8]) -> Option<u64> {
@@ -66,6 +70,23 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     fn reserved(&self) -> u64;
     /// Changes the reserve to this size. Shrinking it gives space back to the disk.
     fn reserve(&self, bytes: u64) -> io::Result<()>;
+}
+
+/// Reads a [`Disk`] for a check of its bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'d> {
+    pub disk: &'d dyn Disk,
+    pub skips_cache: bool,
+}
+
+impl Reader<'_> {
+    fn read(self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if self.skips_cache {
+            self.disk.read_past_cache(offset, out)
+        } else {
+            self.disk.read(offset, out)
+        }
+    }
 }
 
 /// The directory entry of the backend file, and of a new file that is created to replace it.
@@ -162,6 +183,13 @@ impl WaitingDisk {
 
     pub fn disk(&self) -> &dyn Disk {
         &*self.disk
+    }
+
+    fn reader(&self) -> Reader<'_> {
+        Reader {
+            disk: self.disk(),
+            skips_cache: false,
+        }
     }
 
     /// A handle that does not keep the file open.

@@ -9,7 +9,7 @@ use redb::ReadableTable;
 use super::change::RowId;
 use super::damage::Damage;
 use super::disk::trees::{Trees, Walk};
-use super::disk::{Disk, check_superblock};
+use super::disk::{Reader, check_superblock};
 use super::error::Error;
 use super::format;
 use super::snapshot_export::Image;
@@ -24,6 +24,7 @@ pub struct PageScrub {
     /// The tables with lower names are done.
     table: Vec<u8>,
     after: Option<Vec<u8>>,
+    skips_cache: bool,
     pub found: Option<Damage>,
 }
 
@@ -44,13 +45,25 @@ pub struct LostValue {
 }
 
 impl PageScrub {
+    /// With `skips_cache`, the pass reads from the device, and not from the page cache.
+    pub fn new(skips_cache: bool) -> Self {
+        Self {
+            skips_cache,
+            ..Self::default()
+        }
+    }
+
     /// Breaks after the last slice.
     pub(crate) fn step(&mut self, image: &Image) -> Result<ControlFlow<()>, Error> {
         file_reads::assert_allowed();
         let disk = image.tables.disk.upgrade().ok_or(Error::Closed)?;
+        let disk = Reader {
+            disk: &*disk,
+            skips_cache: self.skips_cache,
+        };
         // Apart from earlier findings, because those may concern a file that was replaced since.
         let mut found = None;
-        let flow = match check_superblock(&*disk).and_then(|()| self.check_slice(&*disk, &mut found).map_err(failed)) {
+        let flow = match check_superblock(disk).and_then(|()| self.check_slice(disk, &mut found).map_err(failed)) {
             // Also for an unreadable sector. redb has not seen this error, and nobody may need these bytes before the repair.
             Err(error) => {
                 error.damage(false).add_to(&mut found);
@@ -65,7 +78,7 @@ impl PageScrub {
         Ok(flow)
     }
 
-    fn check_slice(&mut self, disk: &dyn Disk, found: &mut Option<Damage>) -> io::Result<ControlFlow<()>> {
+    fn check_slice(&mut self, disk: Reader<'_>, found: &mut Option<Damage>) -> io::Result<ControlFlow<()>> {
         let trees = Trees::read(disk)?;
         let mut walk = Walk {
             bytes_left: SLICE_BYTES,

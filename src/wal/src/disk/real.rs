@@ -94,6 +94,10 @@ impl File for RealFile {
         self.0.read_exact_at(buf, offset)
     }
 
+    fn read_past_cache(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        quorate_os::fs::read_past_cache(&self.0, offset, buf)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
     }

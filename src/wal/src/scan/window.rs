@@ -10,6 +10,7 @@ pub(crate) struct Window<'a> {
     segment: &'a Segment,
     /// Bytes per disk read, unless a record is larger.
     step: u64,
+    pub(crate) skips_cache: bool,
     start: u64,
     bytes: Vec<u8>,
 }
@@ -19,6 +20,7 @@ impl<'a> Window<'a> {
         Self {
             segment,
             step,
+            skips_cache: false,
             start: 0,
             bytes: Vec::new(),
         }
@@ -32,7 +34,12 @@ impl<'a> Window<'a> {
             let request = (self.segment.bytes - at).min(self.step.max(len as u64));
             self.bytes.resize(request as usize, 0);
             self.start = at;
-            if let Err(e) = self.segment.file.read_at(&mut self.bytes, at) {
+            let read = if self.skips_cache {
+                self.segment.file.read_past_cache(&mut self.bytes, at)
+            } else {
+                self.segment.file.read_at(&mut self.bytes, at)
+            };
+            if let Err(e) = read {
                 self.bytes.clear();
                 return Err(Error::io("read log segment", self.segment.id.file_name(), e));
             }

@@ -31,7 +31,7 @@ use parking_lot::RwLock;
 use redb::BackendError;
 
 use super::trees::{Node, Trees};
-use super::{Disk, WaitingDisk, layout};
+use super::{Reader, WaitingDisk, layout};
 use crate::backend::format::Format;
 use crate::backend::{Damage, Error};
 
@@ -132,7 +132,7 @@ impl Checksummed {
         // A file gets its final name only after redb has written to it, so an empty one has lost its pages.
         if len > 0 {
             let mut header = [0; layout::LEN];
-            let read = read_header(self.disk.disk(), &mut header);
+            let read = read_header(self.disk.reader(), &mut header);
             read.map_err(|error| Error::database("read the header of the backend file")(error.into()))?;
             if layout::stored_len(&header).is_none_or(|stored| stored <= len) {
                 return Ok(());
@@ -266,7 +266,7 @@ impl Checksummed {
     fn judge(&self, node: Node, page: u64) -> io::Result<()> {
         let error = page_error(page);
         let is_usable = |trees: Trees<'_>| trees.is_usable_leaf(node);
-        let is_confined = !self.is_strict && Trees::read(self.disk.disk()).is_ok_and(is_usable);
+        let is_confined = !self.is_strict && Trees::read(self.disk.reader()).is_ok_and(is_usable);
         let what = error.to_string();
         self.disk.damage.note(Damage { what, is_confined });
         if is_confined { Ok(()) } else { Err(error) }
@@ -291,7 +291,7 @@ impl redb::StorageBackend for Checksummed {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "read beyond the end of the backend file").into());
         }
         if offset == 0 && out.len() <= HEADER_MAX {
-            return Ok(read_header(self.disk.disk(), out)?);
+            return Ok(read_header(self.disk.reader(), out)?);
         }
         let mut corrupt = None;
         for (page, run) in runs(offset, out.len())? {
@@ -361,14 +361,14 @@ pub(in crate::backend) fn write_format(disk: &WaitingDisk, format: Format) -> Re
         .map_err(Error::disk("write the head of the backend file"))
 }
 
-pub(in crate::backend) fn check_superblock(disk: &dyn Disk) -> Result<(), Error> {
+pub(in crate::backend) fn check_superblock(disk: Reader<'_>) -> Result<(), Error> {
     let mut head = [0; 24];
     let read = disk.read(0, &mut head);
     read.map_err(Error::disk("read the head of the backend file"))?;
     check_head(&head).map(drop)
 }
 
-pub(super) fn read_header(disk: &dyn Disk, out: &mut [u8]) -> io::Result<()> {
+pub(super) fn read_header(disk: Reader<'_>, out: &mut [u8]) -> io::Result<()> {
     let mut sector = [0; SECTOR];
     disk.read(page_at(0), &mut sector)?;
     let (body, crc) = sector.split_at(HEADER_MAX);
@@ -379,12 +379,12 @@ pub(super) fn read_header(disk: &dyn Disk, out: &mut [u8]) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn read_unchecked(disk: &dyn Disk, offset: u64, out: &mut [u8]) -> io::Result<()> {
+pub(super) fn read_unchecked(disk: Reader<'_>, offset: u64, out: &mut [u8]) -> io::Result<()> {
     runs(offset, out.len())?.try_for_each(|(page, run)| disk.read(page_at(page), &mut out[run]))
 }
 
 /// Compares committed pages with their checksums on the disk, which the next start will use.
-pub(super) fn verify(disk: &dyn Disk, offset: u64, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn verify(disk: Reader<'_>, offset: u64, bytes: &[u8]) -> io::Result<()> {
     for (first, run) in runs(offset, bytes.len())? {
         let mut stored = vec![0; 4 * (run.len() / PAGE as usize)];
         disk.read(checksums_at(first / GROUP) + 4 * (first % GROUP), &mut stored)?;

@@ -266,6 +266,10 @@ impl Disk for FileDisk {
         self.file.read_exact_at(out, offset)
     }
 
+    fn read_past_cache(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        quorate_os::fs::read_past_cache(&self.file, offset, out)
+    }
+
     fn warm(&self, offset: u64, buffer: &mut [u8]) -> Option<u64> {
         // A hole would fill the cache with zeros, and redb may leave half of the file unwritten.
         let first = quorate_os::fs::next_data(&self.file, offset)?;

@@ -13,7 +13,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use super::Disk;
+use super::Reader;
 use super::checksummed::{HEADER_MAX, PAGE, read_header, read_unchecked, verify};
 use super::layout::{REGION_DATA_PAGES, REGION_HEADER_PAGES};
 
@@ -57,7 +57,7 @@ pub(in crate::backend) struct Walk {
 
 /// The caller must hold a read transaction from before [`Trees::read`], or redb may reuse the pages.
 pub(in crate::backend) struct Trees<'d> {
-    disk: &'d dyn Disk,
+    disk: Reader<'d>,
     header: [u8; HEADER_MAX],
 }
 
@@ -65,7 +65,7 @@ pub(in crate::backend) struct Trees<'d> {
 type Child<'a> = (Node, Option<&'a [u8]>);
 
 impl<'d> Trees<'d> {
-    pub fn read(disk: &'d dyn Disk) -> io::Result<Self> {
+    pub fn read(disk: Reader<'d>) -> io::Result<Self> {
         let mut header = [0; HEADER_MAX];
         // A commit overwrites the header in place, and a read may see half of that.
         read_header(disk, &mut header).or_else(|error| match error.kind() {
