@@ -1,5 +1,6 @@
 //! A member reclaims what it can before it refuses a write, and resumes by itself.
 
+mod soak;
 mod volumes;
 
 use prost::Message;

@@ -122,4 +122,6 @@ impl Ledger {
 }
 
 #[cfg(test)]
+mod simulation;
+#[cfg(test)]
 mod tests;
