@@ -38,7 +38,7 @@ impl Corruption {
         let store = member.join("store.redb");
         match self {
             Self::Log => {
-                flip(&log, VALUE);
+                erase_record(&log, VALUE);
                 (log, "log segment 0000000000000001 is corrupt")
             }
             Self::Identity => {
@@ -70,17 +70,13 @@ impl Corruption {
     }
 }
 
-/// Changes one bit wherever `text` is in the file.
-fn flip(file: &Path, text: &str) {
-    let mut bytes = fs::read(file).unwrap();
-    let found = bytes.windows(text.len()).enumerate();
-    let places: Vec<_> = found
-        .filter(|(_, window)| *window == text.as_bytes())
-        .map(|(at, _)| at)
-        .collect();
-    assert!(!places.is_empty(), "{text:?} is not in {}", file.display());
-    places.into_iter().for_each(|at| bytes[at] ^= 1);
-    fs::write(file, bytes).unwrap();
+/// Zeroes the record of the log that has `text`, with its head. A member would tolerate a corrupt payload.
+pub fn erase_record(segment: &Path, text: &str) -> usize {
+    let mut bytes = fs::read(segment).unwrap();
+    let at = memchr::memmem::find(&bytes, text.as_bytes()).unwrap();
+    bytes[at - 200..at].fill(0);
+    fs::write(segment, bytes).unwrap();
+    at
 }
 
 fn write_keys(node: &Node) {
@@ -171,7 +167,7 @@ fn a_sole_member_never_loses_its_corrupt_data() {
     nodes[0].terminate();
     let log = nodes[0].config.data_dir().join("member/wal/0000000000000001.wal");
     let whole = fs::read(&log).unwrap();
-    flip(&log, VALUE);
+    erase_record(&log, VALUE);
     nodes[0].relaunch();
     let report = wait_to_log(&nodes[0], "that no quorum responds", |report| {
         let reasons = report["reasons"].as_array().unwrap();

@@ -71,21 +71,15 @@ fn an_unusable_data_dir_is_named_of_two_clusters() {
     assert_names(&printed, &[text(&store), "data of cluster", "do not belong together"]);
 }
 
-/// A flipped byte that is followed by acknowledged batches is corruption, not the incomplete end of a log.
+/// A lost record that is followed by acknowledged batches is corruption, not the incomplete end of a log.
 #[test]
 fn an_unusable_data_dir_is_named_with_corruption_in_the_log() {
     requires!(Etcd34);
     let mut own = stopped();
     let wal = own.node.config.data_dir().join("member/wal");
     let segment = wal.join("0000000000000001.wal");
-    let mut bytes = fs::read(&segment).unwrap();
-    let value = b"the-first-value";
-    let at = bytes
-        .windows(value.len())
-        .position(|window| window == value)
-        .expect("the log holds what was written");
-    bytes[at] ^= 0x01;
-    fs::write(&segment, &bytes).unwrap();
+    let at = crate::corruption::erase_record(&segment, "the-first-value");
+    let bytes = fs::read(&segment).unwrap();
     let printed = refused(&mut own);
     assert_names(
         &printed,
@@ -94,7 +88,7 @@ fn an_unusable_data_dir_is_named_with_corruption_in_the_log() {
     let offset = printed.split("at offset ").nth(1).unwrap();
     let offset: String = offset.chars().take_while(char::is_ascii_digit).collect();
     let offset: usize = offset.parse().unwrap();
-    assert!(offset <= at && at - offset < 1024, "byte {at} was flipped: {printed}");
+    assert!(offset <= at && at - offset < 1024, "byte {at} was erased: {printed}");
     assert_eq!(fs::read(&segment).unwrap(), bytes, "the corrupt segment is not changed");
 }
 

@@ -52,6 +52,7 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
     check_store(&store, &path, record)?;
 
     options.log.make_room = Arc::new(store.reserve_lender());
+    options.log.dispensable_upto = Some(store.durable().last.index);
     let wal = open_log(dir, record, options.log, required_entry(&store))?;
     check_gap(store.durable().last.index, &path, wal.state().0, dir.wal())?;
     dir.mark_log_created()?;

@@ -214,6 +214,9 @@ impl LogStore {
     }
 }
 
+/// A stream to a follower tries an unreadable entry again after this time.
+const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
+
 /// The bounds of a range, which openraft may leave open at either side.
 struct RequestedRange {
     start: Option<u64>,
@@ -286,7 +289,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
             self.read(start..end, self.read_bytes())?
         } else {
             let log = self.clone();
-            blocking_io(move || log.read(start..end, log.read_bytes())).await?
+            match blocking_io(move || log.read(start..end, log.read_bytes())).await {
+                // An error would end this member. The follower gets a snapshot once the scrub has purged the entry.
+                Err(error) if is_unreadable(&error) => {
+                    tokio::time::sleep(UNREADABLE_PAUSE).await;
+                    return Ok(Vec::new());
+                }
+                read => read?,
+            }
         };
         // openraft truncates without waiting for the replication streams that it has closed, and any error here would
         // end consensus. It drops what such a stream has read. The log may have grown again since the read.
@@ -458,6 +468,13 @@ async fn wait(synced: Synced) -> io::Result<()> {
 
 fn other(error: quorate_wal::Error) -> io::Error {
     io::Error::other(error)
+}
+
+fn is_unreadable(error: &io::Error) -> bool {
+    let of_log = error
+        .get_ref()
+        .and_then(|error| error.downcast_ref::<quorate_wal::Error>());
+    of_log.is_some_and(quorate_wal::Error::is_unreadable)
 }
 
 fn from_pos(pos: LogPos) -> LogId {

@@ -106,6 +106,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether a read has failed because of the bytes on the disk, or because the device can't deliver them.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::Io { .. })
+    }
+
     pub(crate) fn io(doing: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
             return Self::NoSpace;

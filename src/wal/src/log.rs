@@ -115,6 +115,13 @@ impl Log {
         }
     }
 
+    /// The index of the last written entry that lies in this segment or an earlier one.
+    pub(crate) fn last_within(&self, segment: SegmentId) -> Option<u64> {
+        let is_within = |slot: &Slot| slot.segment != UNWRITTEN.segment && slot.segment <= segment;
+        let count = self.slots.partition_point(is_within) as u64;
+        (count > 0).then(|| self.first + count - 1)
+    }
+
     /// Index of the first entry in the log.
     pub(crate) fn first(&self) -> u64 {
         self.first

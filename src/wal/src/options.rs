@@ -48,6 +48,9 @@ pub struct Options {
     /// The last position that the backend has made durable. A log that ends before it has lost acknowledged entries and
     /// is refused.
     pub applied: Option<LogPos>,
+    /// If set, an entry with a corrupt payload is accepted if it is purged, or its index is at most this one. A read of it fails.
+    /// Default: `None`, which refuses all corruption.
+    pub dispensable_upto: Option<u64>,
     /// Prepare segments on a helper thread. If false, the writer thread prepares them between batches; tests use this,
     /// because then the same operations always lead to the same order of disk calls. Default true.
     pub prepare_ahead: bool,
@@ -69,6 +72,7 @@ impl Options {
             cache_bytes: 8 << 20,
             owner: 0,
             applied: None,
+            dispensable_upto: None,
             prepare_ahead: true,
             observer: Arc::new(()),
             make_room: Arc::new(|_| false),

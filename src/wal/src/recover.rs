@@ -49,7 +49,7 @@ fn list(disk: &dyn Disk, dir: &Path, open: Open) -> Result<Files, Error> {
 /// Reads the log in `dir` without changing anything.
 pub(crate) fn inspect(disk: &dyn Disk, dir: &Path, applied: Option<LogPos>) -> Result<Option<Scan>, Error> {
     let files = list(disk, dir, |disk, path| disk.open_read(path))?;
-    scan::scan(files.segments, &mut Owner::new(dir, 0), applied)
+    scan::scan(files.segments, &mut Owner::new(dir, 0), applied, None)
 }
 
 /// Like [`list`], for reading. A missing directory has no files.
@@ -68,7 +68,7 @@ pub(crate) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Segment>, Erro
 pub(crate) fn dry_run(disk: &dyn Disk, dir: &Path, owner: u64, applied: Option<LogPos>) -> Result<Option<Scan>, Error> {
     let files = list_existing(disk, dir)?;
     let mut owner = Owner::new(dir, owner);
-    let Some(scan) = scan::scan(files.segments, &mut owner, applied)? else {
+    let Some(scan) = scan::scan(files.segments, &mut owner, applied, None)? else {
         return check_new(applied).map(|()| None);
     };
     for id in files.spares {
@@ -93,7 +93,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &Options, preparer: &Prepar
     create_dir(disk.as_ref(), dir)?;
     let files = list(disk.as_ref(), dir, |disk, path| disk.open(path))?;
     let mut owner = Owner::new(dir, options.owner);
-    let found = scan::scan(files.segments, &mut owner, options.applied)?;
+    let found = scan::scan(files.segments, &mut owner, options.applied, options.dispensable_upto)?;
     let remove = |name: String| {
         let path = dir.join(name);
         disk.remove(&path)

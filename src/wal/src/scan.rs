@@ -142,6 +142,7 @@ pub(crate) fn scan(
     segments: Vec<Segment>,
     owner: &mut Owner<'_>,
     applied: Option<LogPos>,
+    dispensable_upto: Option<u64>,
 ) -> Result<Option<Scan>, Error> {
     let mut faults = Vec::with_capacity(segments.len());
     for segment in &segments {
@@ -188,7 +189,7 @@ pub(crate) fn scan(
             return Err(Error::corruption(segment.id, 0, format!("its header is wrong: {what}")));
         }
     }
-    let mut replay = Replay::new(segments[start].id);
+    let mut replay = Replay::new(segments[start].id, dispensable_upto);
     for (at, segment) in segments.iter().enumerate().take(used + 1).skip(start) {
         let next = if at < used { openings[at + 1].as_ref() } else { None };
         replay.segment(segment, next, &segments[at..])?;

@@ -55,6 +55,8 @@ impl Scrub {
             Ok(next) => self.next = Some(next),
             // The segment was purged meanwhile, and its file may have been reused.
             Err(_) if !shared.core.lock().files.contains_key(&segment.id) => {}
+            // An unreadable sector would stop the next start, too.
+            Err(Error::Io { source, .. }) => return Err(Error::corruption(segment.id, 0, source.to_string())),
             Err(error) => return Err(error),
         }
         Ok(ControlFlow::Continue(()))

@@ -257,7 +257,13 @@ impl Wal {
         });
     }
 
-    /// Writes no more to this segment, so that a purge can remove it. Has no effect if the disk has no space for another.
+    /// The index up to which the log must be purged to free this segment. `None` if it has no entries left.
+    pub fn last_within(&self, segment: crate::SegmentId) -> Option<u64> {
+        self.0.shared.core.lock().log.last_within(segment)
+    }
+
+    /// Writes no more to this segment, and removes it if its entries are purged. The log stays in it if the disk has no
+    /// space for another.
     pub fn leave(&self, segment: crate::SegmentId, done: Done) {
         self.submit(done, |_| Ok(Operation::Leave(segment)));
     }

@@ -311,14 +311,32 @@ impl Writer {
         Ok(())
     }
 
+    /// Records the purge, and retires the segments that have no later entry.
+    fn purge(&mut self, upto: LogPos) -> Result<(), Halt> {
+        let needed = |live: &LiveSegment| live.max_index.is_some_and(|max| max > upto.index);
+        let earlier = self.live.iter().take(self.live.len() - 1);
+        let dead = earlier.take_while(|live| !needed(live)).count();
+        let oldest = self.live[dead].segment.id;
+        self.put(&Record::Purge { upto, oldest }, Room::Reserve)?;
+        self.retire(dead);
+        self.purged = Some(upto);
+        Ok(())
+    }
+
     fn encode(&mut self, operation: &Operation) -> Result<(), Halt> {
         match operation {
             Operation::Reply(_) => {}
-            Operation::Leave(segment) if *segment == self.current().id => match self.roll(0, true) {
-                Err(Halt::NoSpace) => {}
-                rolled => rolled?,
-            },
-            Operation::Leave(_) => {}
+            Operation::Leave(segment) => {
+                if *segment == self.current().id {
+                    match self.roll(0, true) {
+                        Err(Halt::NoSpace) => {}
+                        rolled => rolled?,
+                    }
+                }
+                if let Some(purged) = self.purged {
+                    self.purge(purged)?;
+                }
+            }
             Operation::Append(entries, room) => self.append(entries, *room)?,
             Operation::Vote(vote) => {
                 self.put(&Record::Vote(vote), Room::Reserve)?;
@@ -335,20 +353,9 @@ impl Writer {
                 }
             }
             Operation::Purge(upto) if self.reaches(*upto) => {
-                if self.purged.is_some_and(|purged| purged.index >= upto.index) {
-                    return Ok(());
+                if self.purged.is_none_or(|purged| purged.index < upto.index) {
+                    self.purge(*upto)?;
                 }
-                let needed = |live: &LiveSegment| live.max_index.is_some_and(|max| max > upto.index);
-                let dead = self
-                    .live
-                    .iter()
-                    .take(self.live.len() - 1)
-                    .take_while(|live| !needed(live))
-                    .count();
-                let oldest = self.live[dead].segment.id;
-                self.put(&Record::Purge { upto: *upto, oldest }, Room::Reserve)?;
-                self.retire(dead);
-                self.purged = Some(*upto);
             }
             Operation::Purge(upto) | Operation::Reset(upto) => {
                 let dead = self.live.len() - 1;

@@ -161,6 +161,26 @@ fn the_scrub_finds_corruption_in_a_leaders_store_and_in_a_log() {
     wait_whole(&mut cluster[follower]);
 }
 
+#[test]
+fn a_member_starts_with_a_corrupt_entry_that_it_has_applied_and_leads_a_follower_that_lacks_it() {
+    let mut cluster = members(3).start();
+    cluster[2].terminate();
+    cluster.wait_leader_without(&[2]);
+    put(&cluster, 0, KEY, VALUE);
+    put(&cluster, 0, "later", "1");
+    cluster[0].terminate();
+    cluster[1].kill();
+    let segment = file(&cluster[0], "wal/0000000000000001.wal");
+    flip(&segment, VALUE);
+    for member in [0, 2] {
+        cluster[member].relaunch();
+    }
+    for member in [0, 2] {
+        wait_whole(&mut cluster[member]);
+    }
+    assert!(cluster[0].log().contains("a segment of the log is corrupt"));
+}
+
 /// The bits flip in the image below the file system, so the page cache keeps the right bytes until the volume is gone.
 #[test]
 fn a_sole_member_rewrites_what_is_corrupt_only_on_the_device() {

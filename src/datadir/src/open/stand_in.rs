@@ -35,6 +35,8 @@ pub fn may_have_room(root: &Path) -> bool {
 
 /// Blocks.
 pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<Files, OpenError> {
+    // Only the purged entries, because the copy may need all others.
+    options.log.dispensable_upto = Some(0);
     let wal = open_log(dir, record, options.log, None)?;
     let path = dir.store();
     let failed = |error| OpenError::of_store(error, &path);

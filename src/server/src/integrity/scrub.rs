@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 /// The mean time from the start to the first pass, and the shortest mean time between two passes.
 const FIRST_REST: Duration = Duration::from_secs(5);
 const REST_MIN: Duration = Duration::from_secs(20);
-/// The pause after a slice of about a MiB is this many times its duration, so a scrub takes 2 % of the disk's time.
+/// The pause after a slice of about a MiB is this many times its duration, so each scrub takes 2 % of the disk's time.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(125);
 /// So that one hang of the disk does not suspend the scrub for long.
@@ -26,40 +26,79 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const DEVICE_REST_FACTOR: u32 = 10;
 const DEVICE_REST_MIN: Duration = Duration::from_secs(3600);
 
-/// Runs until the future is dropped. The store records what this finds in it, and [`super::repair`] acts on that.
+/// When the passes over one kind of file begin, and which of them read past the page cache.
+#[derive(Default)]
+struct Passes {
+    /// The start of the last pass, and whether it has skipped the cache.
+    last: Option<(Instant, bool)>,
+    /// `None` until the first such pass.
+    device_pass_at: Option<Instant>,
+}
+
+impl Passes {
+    /// Waits for the next pass, and returns whether it skips the cache. The first one does not, so that it ends soon.
+    async fn next(&mut self) -> bool {
+        let mean = match self.last {
+            None => FIRST_REST,
+            Some((begun, false)) => begun.elapsed().max(REST_MIN),
+            Some((begun, true)) => {
+                let rest = (begun.elapsed() * DEVICE_REST_FACTOR).max(DEVICE_REST_MIN);
+                self.device_pass_at = Some(Instant::now() + rest);
+                REST_MIN
+            }
+        };
+        sleep(mean.mul_f64(rand::random_range(0.5..1.5))).await;
+        let now = Instant::now();
+        let skips_cache = self.last.is_some() && self.device_pass_at.is_none_or(|at| at <= now);
+        self.last = Some((now, skips_cache));
+        skips_cache
+    }
+}
+
+/// Runs until the future is dropped. The log does not wait for a large store, because a follower may wait for its purge.
 pub async fn run(member: Arc<Member>) {
-    rest(FIRST_REST).await;
+    tokio::join!(scrub_store(&member), scrub_log(&member));
+}
+
+/// The store records what this finds in it, and [`super::repair`] acts on that.
+async fn scrub_store(member: &Arc<Member>) {
+    let mut passes = Passes::default();
     // Only an earlier process can have left a corrupt value in a valid page without a record of it.
     let mut has_checked_values = false;
-    let mut device_pass_at = None;
     let mut has_found_on_device = false;
     loop {
-        let begun = Instant::now();
-        // Not the first pass, so that it ends soon.
-        let skips_cache = device_pass_at.is_some_and(|at| at <= begun);
-        if member.store.damage().is_none() {
-            // No peer has sent a copy, and the repair has found nothing wrong. So only the cache has the right bytes.
-            if std::mem::take(&mut has_found_on_device)
-                && let Err(status) = crate::defragment::on_request(&member).await
-            {
-                warn!(error = %status.message, "could not rewrite a store that is corrupt on its device");
+        let skips_cache = passes.next().await;
+        if member.store.damage().is_some() {
+            continue;
+        }
+        // No peer has sent a copy, and the repair has found nothing wrong. So only the cache has the right bytes.
+        if has_found_on_device && let Err(status) = crate::defragment::on_request(member).await {
+            warn!(error = %status.message, "could not rewrite a store that is corrupt on its device");
+        }
+        let found = pages(member, skips_cache).await;
+        has_found_on_device = skips_cache && matches!(found, Ok(Some(_)));
+        has_checked_values = has_checked_values || matches!(found, Ok(None)) && values(member).await.is_ok();
+        debug!(skips_cache, "scrubbed the store");
+    }
+}
+
+async fn scrub_log(member: &Member) {
+    let mut passes = Passes::default();
+    loop {
+        let skips_cache = passes.next().await;
+        let log = member.node.wal().clone();
+        let scrubbed = paced(wal::Scrub::new(skips_cache), move |scrub| log.scrub(scrub)).await;
+        match scrubbed.map_err(anyhow::Error::downcast::<wal::Error>) {
+            Err(Ok(wal::Error::Corrupt { segment, offset, what })) => {
+                warn!(%segment, offset, what, "a segment of the log is corrupt; purging it once the store has its entries");
+                member.node.discard_segment(segment).await;
+                // The segment may have stayed, and the later ones are not checked. So this counts as no pass over the device.
+                passes.last = Some((Instant::now(), false));
             }
-            let found = pages(&member, skips_cache).await;
-            has_found_on_device = skips_cache && matches!(found, Ok(Some(_)));
-            has_checked_values = has_checked_values || matches!(found, Ok(None)) && values(&member).await.is_ok();
+            Err(Ok(error)) => warn!(%error, "a part of the log can't be read"),
+            // Any other error means that the process is stopping.
+            Ok(_) | Err(Err(_)) => {}
         }
-        if let Err(error) = log(&member, skips_cache).await {
-            // The next start would fail at the same place, and a purge may remove it before then.
-            let error = format!("{:#}", anyhow::Error::new(error));
-            warn!(error, "a part of the log can't be read");
-        }
-        let took = begun.elapsed();
-        debug!(?took, skips_cache, "scrubbed the store and the log");
-        if skips_cache {
-            device_pass_at = Some(Instant::now() + (took * DEVICE_REST_FACTOR).max(DEVICE_REST_MIN));
-        }
-        device_pass_at.get_or_insert(begun);
-        rest(if skips_cache { REST_MIN } else { took.max(REST_MIN) }).await;
     }
 }
 
@@ -74,23 +113,6 @@ pub(super) async fn pages(member: &Member, skips_cache: bool) -> anyhow::Result<
 pub(super) async fn values(member: &Member) -> anyhow::Result<ValueScrub> {
     let store = member.store.clone();
     paced(ValueScrub::default(), move |scrub| store.scrub_values(scrub)).await
-}
-
-async fn log(member: &Member, skips_cache: bool) -> Result<(), wal::Error> {
-    let log = member.node.wal().clone();
-    match paced(wal::Scrub::new(skips_cache), move |scrub| log.scrub(scrub))
-        .await
-        .map_err(anyhow::Error::downcast::<wal::Error>)
-    {
-        Err(Ok(wal::Error::Corrupt { segment, offset, what })) => {
-            warn!(%segment, offset, what, "a segment of the log is corrupt; purging it once the store has its entries");
-            member.node.discard_segment(segment).await;
-            Ok(())
-        }
-        Err(Ok(error)) => Err(error),
-        // Any other error means that the process is stopping.
-        Ok(_) | Err(Err(_)) => Ok(()),
-    }
 }
 
 /// Runs the slices of one pass, each on a thread that may block.
@@ -115,8 +137,4 @@ where
         state = next;
         sleep((took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
-}
-
-async fn rest(mean: Duration) {
-    sleep(mean.mul_f64(rand::random_range(0.5..1.5))).await;
 }

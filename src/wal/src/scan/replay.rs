@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::window::Window;
 use super::{LaterBatch, LiveSegment, READ_BYTES, Scan, Segment, SegmentStart, check_reaches, later_batch};
 use crate::entry::LogPos;
-use crate::format::{self, BATCH, HEADER, Record, record_bytes};
+use crate::format::{self, BATCH, ENTRY_BODY, HEADER, Head, RECORD, Record, record_bytes};
 use crate::log::Log;
 use crate::segment::{Location, SegmentId};
 use crate::{Error, Torn};
@@ -32,10 +32,14 @@ pub(super) struct Replay {
     torn: Option<Torn>,
     /// The State record of the first segment has been replayed.
     begun: bool,
+    /// See [`crate::Options::dispensable_upto`].
+    dispensable_upto: Option<u64>,
+    /// The index of each entry with a corrupt payload, and the error if that entry turns out to be needed.
+    corrupt_entries: Vec<(u64, Error)>,
 }
 
 impl Replay {
-    pub(super) fn new(first: SegmentId) -> Self {
+    pub(super) fn new(first: SegmentId, dispensable_upto: Option<u64>) -> Self {
         let start = Location {
             segment: first,
             offset: HEADER as u64,
@@ -52,6 +56,8 @@ impl Replay {
             clean_stop: false,
             torn: None,
             begun: false,
+            dispensable_upto,
+            corrupt_entries: Vec::new(),
         }
     }
 
@@ -127,10 +133,33 @@ impl Replay {
                     Err(stop) => stop,
                 }
             };
+            let later = if last {
+                later_batch(rest, id, at, self.session)?
+            } else {
+                None
+            };
+            if let Some(upto) = self.dispensable_upto
+                && let Some((pos, len)) = self.next_entry(&mut window, at, extent, limit)?
+                // Otherwise it may be the torn end of the log.
+                && (!last || later.is_some() || pos.index <= upto)
+            {
+                self.push_entry(
+                    pos,
+                    len,
+                    Location {
+                        segment: id,
+                        offset: at,
+                    },
+                );
+                self.corrupt_entries.push((pos.index, Error::corruption(id, at, stop)));
+                extent.records_left -= 1;
+                at += record_bytes(ENTRY_BODY + len) as u64;
+                continue;
+            }
             if !last {
                 return Err(Error::corruption(id, at, stop));
             }
-            if let Some(LaterBatch { at: later, synced }) = later_batch(rest, id, at, self.session)? {
+            if let Some(LaterBatch { at: later, synced }) = later {
                 // If the later batch was written when the log was already in a later segment, this segment may well end
                 // here. Then the corruption is at the start of the next segment.
                 let bad = if synced.segment > id {
@@ -165,6 +194,40 @@ impl Replay {
             offset: at,
         };
         Ok(())
+    }
+
+    /// The position and the payload's length of an invalid record, if it begins exactly as the log's next entry would. No vote or
+    /// truncation turns into that by chance. With a wrong length, the replay finds no record behind it, and fails there.
+    fn next_entry(
+        &self,
+        window: &mut Window<'_>,
+        at: u64,
+        extent: Extent,
+        limit: u64,
+    ) -> Result<Option<(LogPos, usize)>, Error> {
+        let end = extent.end.min(limit);
+        if extent.records_left == 0 || at + (RECORD + ENTRY_BODY) as u64 > end {
+            return Ok(None);
+        }
+        let start = window.get(at, RECORD + ENTRY_BODY)?;
+        let head = Head::parse(start);
+        let Ok(Record::Entry { pos, .. }) = format::decode(head.kind, &start[RECORD..]) else {
+            return Ok(None);
+        };
+        let fits = head.len >= ENTRY_BODY && at + record_bytes(head.len) as u64 <= end;
+        // The term must be known from the entry before, because the record's own may be what is corrupt.
+        let follows = self
+            .log
+            .last()
+            .is_some_and(|last| last.term == pos.term && last.index + 1 == pos.index);
+        Ok((fits && follows && head.session == self.session).then(|| (pos, head.len - ENTRY_BODY)))
+    }
+
+    fn push_entry(&mut self, pos: LogPos, len: usize, at: Location) {
+        self.log.push_written(pos, len, at);
+        if let Some(live) = self.live.last_mut() {
+            live.max_index = live.max_index.max(Some(pos.index));
+        }
     }
 
     /// Checks a record against the bounds of its batch.
@@ -226,10 +289,7 @@ impl Replay {
                     let last = last.map_or("nothing".to_owned(), |last| last.to_string());
                     return Err(format!("entry {pos} follows {last} (term/index)"));
                 }
-                self.log.push_written(*pos, payload.len(), at);
-                if let Some(live) = self.live.last_mut() {
-                    live.max_index = live.max_index.max(Some(pos.index));
-                }
+                self.push_entry(*pos, payload.len(), at);
             }
             Record::Vote(vote) => self.vote = Some(Bytes::copy_from_slice(vote)),
             Record::Committed(pos) => self.committed = Some(*pos),
@@ -312,7 +372,16 @@ impl Replay {
             clean_stop,
             torn,
             begun: _,
+            dispensable_upto,
+            corrupt_entries,
         } = self;
+        let dispensable_upto = dispensable_upto.max(log.purged().map(|purged| purged.index));
+        if let Some((_, error)) = corrupt_entries
+            .into_iter()
+            .find(|(index, _)| Some(*index) > dispensable_upto)
+        {
+            return Err(error);
+        }
         let corruption = |what: String| Error::corruption(end.segment, end.offset, what);
         if log.has_hole() {
             return Err(corruption(format!(
