@@ -189,7 +189,7 @@ pub(crate) fn scan(
             return Err(Error::corruption(segment.id, 0, format!("its header is wrong: {what}")));
         }
     }
-    let mut replay = Replay::new(segments[start].id, dispensable_upto);
+    let mut replay = Replay::new(segments[start].id, applied, dispensable_upto);
     for (at, segment) in segments.iter().enumerate().take(used + 1).skip(start) {
         let next = if at < used { openings[at + 1].as_ref() } else { None };
         replay.segment(segment, next, &segments[at..])?;
@@ -199,7 +199,7 @@ pub(crate) fn scan(
     if replay.oldest < segments[start].id {
         return Err(Error::corruption(replay.oldest, 0, "the file is missing"));
     }
-    let mut scan = replay.finish(applied)?;
+    let mut scan = replay.finish()?;
     for (at, segment) in segments.into_iter().enumerate() {
         if at < start {
             scan.retired.push(segment);

@@ -98,3 +98,25 @@ fn a_segment_whose_entries_are_all_purged_goes_when_the_log_leaves_it() {
     assert_eq!(disk.contents(&segment(number)), None);
     assert_eq!(open(&disk).unwrap().0.vote(), Some(VOTE));
 }
+
+#[test]
+fn a_corrupt_length_in_the_last_batch_is_no_torn_end() {
+    for bit in 0..16 {
+        let disk = FaultyDisk::new();
+        let (wal, _) = open(&disk).unwrap();
+        // With a flip of 128 in its length, the second record ends where the third does.
+        let entries = Vec::from_iter((1..=3).map(|index| entry(1, index, if index == 2 { 32 } else { 96 })));
+        wait(|done| wal.append(entries.clone(), done)).unwrap();
+        let (number, at) = find(&disk, &entries[1].payload);
+        let options = Options {
+            applied: Some(pos(1, 2)),
+            dispensable_upto: Some(2),
+            ..options()
+        };
+        drop(wal);
+        disk.flip(&segment(number), (at - 28) * 8 + bit);
+        if let Ok((wal, _)) = Wal::open(options, Arc::new(disk)) {
+            assert_eq!(wal.read(3..4, 1).unwrap(), entries[2..], "bit {bit}");
+        }
+    }
+}

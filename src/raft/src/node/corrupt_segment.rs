@@ -36,7 +36,7 @@ impl Node {
         if upto > 0 && !is_held && shared.purge(upto).await.is_ok() {
             shared.holds.announce_purge(Purge {
                 upto,
-                last,
+                last: shared.wal.state().1.map_or(last, |pos| pos.index),
                 is_urgent: true,
             });
         }

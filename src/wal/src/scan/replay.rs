@@ -34,12 +34,13 @@ pub(super) struct Replay {
     begun: bool,
     /// See [`crate::Options::dispensable_upto`].
     dispensable_upto: Option<u64>,
+    applied: Option<LogPos>,
     /// The index of each entry with a corrupt payload, and the error if that entry turns out to be needed.
     corrupt_entries: Vec<(u64, Error)>,
 }
 
 impl Replay {
-    pub(super) fn new(first: SegmentId, dispensable_upto: Option<u64>) -> Self {
+    pub(super) fn new(first: SegmentId, applied: Option<LogPos>, dispensable_upto: Option<u64>) -> Self {
         let start = Location {
             segment: first,
             offset: HEADER as u64,
@@ -56,6 +57,7 @@ impl Replay {
             clean_stop: false,
             torn: None,
             begun: false,
+            applied,
             dispensable_upto,
             corrupt_entries: Vec::new(),
         }
@@ -94,6 +96,7 @@ impl Replay {
             end: at,
             records_left: 0,
         };
+        let mut batch_with_corrupt_entry = None;
         loop {
             if at == limit
                 && let Some(next) = next
@@ -138,10 +141,10 @@ impl Replay {
             } else {
                 None
             };
-            if let Some(upto) = self.dispensable_upto
+            if self.dispensable_upto.is_some()
                 && let Some((pos, len)) = self.next_entry(&mut window, at, extent, limit)?
                 // Otherwise it may be the torn end of the log.
-                && (!last || later.is_some() || pos.index <= upto)
+                && (!last || later.is_some() || self.applied.is_some_and(|applied| pos.index <= applied.index))
             {
                 self.push_entry(
                     pos,
@@ -153,6 +156,7 @@ impl Replay {
                 );
                 self.corrupt_entries.push((pos.index, Error::corruption(id, at, stop)));
                 extent.records_left -= 1;
+                batch_with_corrupt_entry = Some(extent.start);
                 at += record_bytes(ENTRY_BODY + len) as u64;
                 continue;
             }
@@ -179,6 +183,10 @@ impl Replay {
                 );
                 return Err(Error::corruption(bad.segment, bad.offset, what));
             }
+            // That batch was synced, so it is not torn. The entry's length may be what is corrupt.
+            if batch_with_corrupt_entry == Some(extent.start) && (at < extent.end || extent.records_left > 0) {
+                return Err(Error::corruption(id, at, stop));
+            }
             if at < extent.end {
                 self.torn = Some(Torn {
                     segment: id,
@@ -197,7 +205,7 @@ impl Replay {
     }
 
     /// The position and the payload's length of an invalid record, if it begins exactly as the log's next entry would. No vote or
-    /// truncation turns into that by chance. With a wrong length, the replay finds no record behind it, and fails there.
+    /// truncation turns into that by chance. With a wrong length, the records no longer add up to their batch.
     fn next_entry(
         &self,
         window: &mut Window<'_>,
@@ -359,7 +367,7 @@ impl Replay {
         Ok(())
     }
 
-    pub(super) fn finish(self, applied: Option<LogPos>) -> Result<Scan, Error> {
+    pub(super) fn finish(self) -> Result<Scan, Error> {
         let Self {
             log,
             vote,
@@ -372,6 +380,7 @@ impl Replay {
             clean_stop,
             torn,
             begun: _,
+            applied,
             dispensable_upto,
             corrupt_entries,
         } = self;
