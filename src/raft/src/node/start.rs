@@ -268,6 +268,7 @@ impl Node {
             withheld_commit: Default::default(),
             admitted_bytes: Default::default(),
             is_log_paused: Default::default(),
+            stand_in_log_bytes: log.wal().free_disk_bytes() / 4,
             view: LeaderView::default(),
             leading: watch::Sender::new(false),
             members_changed,

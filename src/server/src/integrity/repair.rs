@@ -69,13 +69,14 @@ pub async fn take_copy(member: &Member, pending: &PendingCopy) -> bool {
                 return true;
             }
             Ok(Resync::Installed) => return false,
-            // Release 0.5.0 sends a copy only while it leads.
-            Err(ResyncError::NoLeader) => hands_over = true,
-            Err(error) if report_at <= Instant::now() && has_peers(member) => {
-                error!(%error, "this member's store is corrupt, and no peer has sent a copy; trying again");
-                report_at = Instant::now() + REPORT_INTERVAL;
+            Err(error) => {
+                // Release 0.5.0 sends a copy only while it leads.
+                hands_over = matches!(error, ResyncError::NoLeader);
+                if report_at <= Instant::now() && has_peers(member) {
+                    error!(%error, "this member's store is corrupt, and no peer has sent a copy; trying again");
+                    report_at = Instant::now() + REPORT_INTERVAL;
+                }
             }
-            Err(_) => {}
         }
         let after_failure = (begun.elapsed() * FAILED_PAUSE_FACTOR).min(REPORT_INTERVAL);
         sleep(backoff.next_delay().max(after_failure)).await;

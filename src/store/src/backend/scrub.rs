@@ -99,6 +99,8 @@ impl PageScrub {
                 return Ok(ControlFlow::Continue(()));
             }
         }
+        // Again, because a later commit may have reused the pages of redb's tables during the slice.
+        let trees = Trees::read(disk)?;
         match check_redb_tables(&trees) {
             Err(error) if failed_by_corruption(&error) && !trees.is_current()? => {}
             checked => checked?,
@@ -110,7 +112,7 @@ impl PageScrub {
 /// They are small, and their keys don't sort by their bytes, so they take one slice.
 fn check_redb_tables(trees: &Trees<'_>) -> io::Result<()> {
     let mut walk = Walk {
-        bytes_left: usize::MAX,
+        bytes_left: 16 * SLICE_BYTES,
         ..Walk::default()
     };
     for table in trees.redb_tables()? {

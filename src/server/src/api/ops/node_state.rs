@@ -252,7 +252,8 @@ impl NodeState for State {
         if let conversion::Status::Waiting(waiting) = &*self.conversion.lock() {
             return Some(waiting.membership());
         }
-        let member_source = self.member_source.get()?;
+        // The list of a stand-in does not follow the cluster's, and a new member could take a removed id from it.
+        let member_source = self.member_source.get().filter(|source| !source.store.is_stand_in())?;
         let is_applied = member_source.store.cluster_id().is_some();
         let mut members = if is_applied {
             member_source.store.members()

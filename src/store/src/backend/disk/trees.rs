@@ -218,6 +218,10 @@ impl<'d> Trees<'d> {
     }
 
     fn unchecked(&self, node: Node) -> io::Result<Vec<u8>> {
+        // A reused page may be taken for a branch, and name a node of any size.
+        if node.len > 1 << 20 && node.len as u64 > self.disk.disk.size()? {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         let mut bytes = vec![0; node.len];
         read_unchecked(self.disk, node.offset, &mut bytes)?;
         Ok(bytes)
