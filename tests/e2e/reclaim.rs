@@ -98,6 +98,30 @@ async fn old_revisions_give_way_at_the_memory_quota() {
     assert!(own.node.log().contains("memory quota"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_revisions_give_way_to_a_large_deletion() {
+    let own = start_with(|config| config.flag("--memory-limit=64MiB"));
+    let rpc = own.node.rpc();
+    for round in 0..12 {
+        let key = |number| format!("job/{round}/{number:010000}");
+        put_all(&rpc, (0..100).map(|number| (key(number), String::new()))).await;
+        delete_all(&rpc, "job/").await;
+    }
+    for round in 0..320 {
+        put_all(
+            &rpc,
+            (0..125).map(|number| (format!("live/{round}/{number}"), String::new())),
+        )
+        .await;
+    }
+    assert!(is_readable_at(&rpc, 2).await, "the history has gone too early");
+    delete_all(&rpc, "live/").await;
+    assert!(
+        !is_readable_at(&rpc, 2).await,
+        "the deletion has fitted beside the history"
+    );
+}
+
 /// Tombstones take as much room as these keys, and no write follows the one revision that has them all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_deletion_of_long_keys_ends_the_alarm() {

@@ -29,6 +29,8 @@ pub struct Ledger {
     pub compacted: i64,
     /// False if the operator has set a retention, or the cluster takes no compactions now.
     pub may_compact: bool,
+    /// No write waits at this member, and the others have room for a quorum. So its volume is not worth the last seconds.
+    pub is_dispensable: bool,
     /// The file still has rows that a compaction removes.
     pub is_removing: bool,
     /// The oldest comes first.
@@ -87,7 +89,7 @@ impl Ledger {
         }
         let oldest = self.compacted.max(1);
         let half = self.revision - (self.revision - oldest) / 2;
-        let revision = if is_urgent {
+        let revision = if is_urgent && !(cause == Resource::Volume && self.is_dispensable) {
             half.max(oldest + 1)
         } else {
             half.min(self.settled_revision)

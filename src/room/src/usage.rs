@@ -5,7 +5,7 @@
 //!
 //! | live data | a compaction is due at | slow reads end at |
 //! |--:|--:|--:|
-//! | 20 MB | 80 MB in use | 90 MB |
+//! | 20 MB | 80 MB in use | 98.4 MB |
 //! | 92 MB | 98 MB | 99 MB |
 
 /// A limit, and what counts towards it. All figures are bytes.
@@ -54,6 +54,11 @@ pub enum Pressure {
 const GAIN_DIVISOR: u64 = 128;
 /// Another program can fill a volume on which the store is tiny. A compaction then helps nobody.
 const VOLUME_GAIN_MIN: u64 = 4 << 20;
+/// With more than this part of a limit free, no write is about to wait. One large delete makes much history at once, and a
+/// backup must get the time to read it.
+const MARGIN_DIVISOR: u64 = 64;
+/// The same for a volume, where the log may take a whole segment at any time.
+const VOLUME_MARGIN: u64 = 128 << 20;
 
 impl Usage {
     pub fn free(self) -> u64 {
@@ -69,14 +74,14 @@ impl Usage {
             return Pressure::Critical;
         }
         // Eighths of the room. A volume must also hold a second file, for a defragmentation or a peer's snapshot.
-        let (high, critical, gain_min) = match self.resource {
-            Resource::Volume => (3, 5, VOLUME_GAIN_MIN),
-            Resource::Quota | Resource::Memory | Resource::Prefix => (6, 7, 1),
+        let (high, critical, gain_min, margin) = match self.resource {
+            Resource::Volume => (3, 5, VOLUME_GAIN_MIN, VOLUME_MARGIN),
+            Resource::Quota | Resource::Memory | Resource::Prefix => (6, 7, 1, self.limit / MARGIN_DIVISOR),
         };
         let eighth = self.history.saturating_add(self.free()) / 8;
         if self.history < gain_min.max(self.limit / GAIN_DIVISOR) || self.history <= high * eighth {
             Pressure::Low
-        } else if self.history <= critical * eighth {
+        } else if self.history <= critical * eighth || self.free() > margin {
             Pressure::High
         } else {
             Pressure::Critical
@@ -120,7 +125,8 @@ mod tests {
         for (live, history, expected) in [
             (20 * MB, 60 * MB, Pressure::Low),
             (20 * MB, 61 * MB, Pressure::High),
-            (20 * MB, 71 * MB, Pressure::Critical),
+            (20 * MB, 78 * MB, Pressure::High),
+            (20 * MB, 79 * MB, Pressure::Critical),
             (92 * MB, 6 * MB, Pressure::Low),
             (92 * MB, 7 * MB, Pressure::High),
             (120 * MB, MB, Pressure::Critical),

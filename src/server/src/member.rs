@@ -358,8 +358,11 @@ impl Member {
         Box::pin(self.linearize()).await?;
         let mut reserved = quota.reserve(store, command);
         if matches!(reserved, Err(Full::State | Full::V2Keys | Full::Deletion)) {
+            let needed = store.demand(command, store.deletion_ceiling());
+            // A deletion may exceed the quota by this much.
+            let allowance = store.deletion_ceiling().saturating_sub(quota.state_bytes());
             let demand = Demand {
-                memory_bytes: store.demand_max(command).growth as u64,
+                memory_bytes: (needed.growth + needed.deletion.saturating_sub(allowance)).max(1) as u64,
                 ..Demand::default()
             };
             let fits = || {

@@ -14,6 +14,7 @@ use quorate_room::ledger::{Ledger, Step};
 use quorate_room::usage::{Resource, Usage};
 use quorate_store::command::Command;
 use quorate_types::proto::etcdserverpb::{AlarmType, CompactionRequest};
+use quorate_types::refusal::Limit;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
@@ -114,6 +115,7 @@ impl Member {
             settled_revision,
             compacted: store.compacted(),
             may_compact: self.compacts_for_room() && !is_stopped,
+            is_dispensable: demand.file_bytes == 0 && self.node.have_others_room(),
             is_removing,
             reads: self.reclaimer.reads.list(),
         }
@@ -143,7 +145,7 @@ impl Member {
         Some(step)
     }
 
-    /// `None` if the cluster has not compacted.
+    /// `None` if the cluster can't compact.
     async fn compact_for_room(&self, demand: Demand) -> Option<()> {
         let Ok(_turn) = self.reclaimer.turn.try_lock() else {
             return Some(());
@@ -156,11 +158,21 @@ impl Member {
         };
         let physical = false;
         let command = if revision > ledger.revision {
+            // This compacts up to the revision at which it is applied, so a member that lags would drop what it has not seen.
+            self.linearize().await.ok()?;
+            if self.store.revision().0 > ledger.revision {
+                return Some(());
+            }
             bump_command(revision, true, false)
         } else {
             Command::Compact(CompactionRequest { revision, physical })
         };
-        if self.propose_own(&command).await.ok()?.result.is_ok() {
+        let outcome = match self.propose_own(&command).await {
+            Ok(outcome) => outcome,
+            // A busy leader is no reason for the alarm. The caller tries again until its deadline.
+            Err(status) => return (status.limit() != Some(Limit::DiskFull)).then_some(()),
+        };
+        if outcome.result.is_ok() {
             info!(
                 "compact-revision" = revision,
                 "current-revision" = ledger.revision,

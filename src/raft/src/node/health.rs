@@ -99,6 +99,12 @@ impl Node {
             .collect()
     }
 
+    /// Whether the peers with space on their disks are a quorum without this member.
+    pub fn have_others_room(&self) -> bool {
+        let peers = self.shared.peers_health(AGE_MAX);
+        self.is_quorum(|id| peers.get(&id).is_some_and(|health| !health.disk_is_full))
+    }
+
     pub(crate) fn record_health(&self, peer: u64, health: Health) {
         self.shared.peer_health.record(peer, health);
     }

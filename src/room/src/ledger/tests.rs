@@ -47,9 +47,26 @@ fn compactions_halve_the_history_and_pass_the_last_seconds_only_in_need() {
     };
     assert_eq!(revisions(80 * MB), [501, 751, 876, 938, 950]);
     assert_eq!(
-        revisions(90 * MB),
+        revisions(99 * MB),
         [501, 751, 876, 938, 969, 985, 993, 997, 999, 1000, 1001]
     );
+}
+
+#[test]
+fn the_full_volume_of_a_minority_costs_no_recent_revision() {
+    let step = |is_dispensable| {
+        let usage = Usage {
+            resource: Resource::Volume,
+            ..quota(0, 100 * MB)
+        };
+        let ledger = Ledger {
+            compacted: 950,
+            is_dispensable,
+            ..ledger(usage)
+        };
+        ledger.next_step()
+    };
+    assert!(step(true).is_none() && step(false).is_some());
 }
 
 #[test]
@@ -77,10 +94,10 @@ fn a_read_ends_only_if_writes_need_its_rows() {
     };
     let waits = |is_urgent| Some(Step::AwaitRemoval { is_urgent });
     assert_eq!(step(80 * MB, &[read(1, 60, 10)]), waits(false));
-    assert_eq!(step(90 * MB, &[read(1, 60, 500), read(2, 0, 10)]), waits(true));
+    assert_eq!(step(99 * MB, &[read(1, 60, 500), read(2, 0, 10)]), waits(true));
     let cause = Resource::Quota;
     assert_eq!(
-        step(90 * MB, &[read(1, 60, 500), read(2, 9, 20), read(3, 5, 10)]),
+        step(99 * MB, &[read(1, 60, 500), read(2, 9, 20), read(3, 5, 10)]),
         Some(Step::EndRead { id: 2, cause })
     );
 }

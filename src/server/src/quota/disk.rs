@@ -54,11 +54,16 @@ impl Member {
         F: Future<Output = Result<T, Status>>,
     {
         let deadline = Instant::now() + self.limits.request_timeout;
+        // It only says that a write waits, because the size of a write does not decide whether a volume is full.
+        let demand = Demand {
+            file_bytes: 1,
+            ..Demand::default()
+        };
         let waits_until = |is_reclaiming| self.shortage.waits_until(self.store.revision().0, is_reclaiming);
         // Only this member's steps prolong the wait. The revision also changes while the others write without it.
         let mut until = waits_until(false);
         loop {
-            let step = timeout_at(deadline, self.reclaim(Demand::default())).await;
+            let step = timeout_at(deadline, self.reclaim(demand)).await;
             if step.is_ok_and(|step| step.is_some()) || self.is_about_to_free_volume() {
                 until = waits_until(true);
             }
