@@ -25,10 +25,6 @@ use tokio::time::{Instant, sleep, timeout};
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 /// The time between two checkpoints of an idle store. They tell the client that it has missed nothing.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// A client that reads nothing for this long loses its stream, because the stream holds back compaction.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same within a base, which cannot be resumed. A backup reads nothing while it retries an upload.
-const BASE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Memory that a stream takes besides its journal: the parts that are being read, waiting and being sent.
 const HELD_BYTES: usize = 4 * FEED_PART_BYTES;
@@ -185,11 +181,6 @@ pub async fn follow(
     let journal_bytes = member.memory_quota.journal_bytes();
     let opened = tokio::task::spawn_blocking(move || store.feed(start, journal_bytes, now_ms)).await;
     let mut feed = opened.map_err(|_| Status::from(Error::Stopped))??;
-    let mut stall_timeout = if request.with_base {
-        BASE_STALL_TIMEOUT
-    } else {
-        STALL_TIMEOUT
-    };
     let mut heartbeat = Instant::now();
     let mut time_ms = now_ms();
     loop {
@@ -215,17 +206,7 @@ pub async fn follow(
             } else {
                 standby::following(&member.store).map(|standby| standby.time_ms)
             };
-            feed = send_changes(
-                member,
-                feed,
-                time_ms,
-                source_time_ms,
-                &mut outgoing,
-                stall_timeout,
-                check,
-            )
-            .await?;
-            stall_timeout = STALL_TIMEOUT;
+            feed = send_changes(member, feed, time_ms, source_time_ms, &mut outgoing, check).await?;
             // Only now, so that a backup gets the last writes.
             may_continue?;
         }
@@ -240,7 +221,6 @@ async fn send_changes(
     time_ms: i64,
     source_time_ms: Option<i64>,
     outgoing: &mut Outgoing,
-    stall_timeout: Duration,
     check: impl Fn() -> Result<(), Status>,
 ) -> Result<Feed, Status> {
     // Each checkpoint is a read of its own, so a client that keeps up never has an old one.
@@ -268,8 +248,9 @@ async fn send_changes(
     while let Some(response) = responses.recv().await {
         check()?;
         let len = response.len();
-        let sent = timeout(stall_timeout, pace.keep(outgoing.send(response))).await;
-        sent.map_err(|_| too_slow())???;
+        // The client continues after this code, and would give up after `DeadlineExceeded`.
+        let sent = pace.keep(outgoing.send(response)).await;
+        sent.map_err(|status| Status::new(Code::Unavailable, status.message))??;
         pace.sent(len);
     }
     match reading.await.map_err(|_| Status::from(Error::Stopped))? {

@@ -304,7 +304,9 @@ async fn send_large(
         let sending = outgoing.send_body(Box::new(body));
         match &mut pace {
             Some(pace) => {
-                pace.keep(sending).await??;
+                // After `DeadlineExceeded`, Go's client would close its watches instead of resuming them.
+                let too_slow = |status: Status| Status::new(Code::Unavailable, status.message);
+                pace.keep(sending).await.map_err(too_slow)??;
                 pace.sent(len);
             }
             None => sending.await?,
