@@ -8,7 +8,7 @@ use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::raw::{Raw, Windows, finish, frame};
 use quorate_kit::wait::{until, until_async};
-use quorate_kit::{Cluster, Rpc};
+use quorate_kit::{Cluster, Config, Rpc, tools};
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
@@ -18,7 +18,7 @@ use quorate_types::proto::etcdserverpb::{
 };
 
 use crate::support::{
-    DELETE, KEEP_HISTORY, RANGE, TXN, WATCH, binary, get, metric, noise, prefix, put, put_at, start, start_with,
+    DELETE, KEEP_HISTORY, RANGE, TXN, WATCH, binary, get, metric, noise, prefix, put, put_at, start_with,
 };
 
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
@@ -229,8 +229,8 @@ fn the_alarm_of_an_absent_member_stops_no_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_alarm_that_a_client_has_raised_ends_only_with_the_flag() {
-    let mut own = start();
+async fn an_alarm_that_a_client_has_raised_stays_even_with_the_flag_of_the_charts() {
+    let own = start_with(|config| config.flag("--auto-disarm-nospace"));
     let rpc = own.node.rpc();
     let raise = AlarmRequest {
         action: AlarmAction::Activate as i32,
@@ -241,9 +241,24 @@ async fn an_alarm_that_a_client_has_raised_ends_only_with_the_flag() {
     // The member looks at its alarms twice a second.
     tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
     assert_eq!(put(&rpc, "key", "1").await.unwrap_err().message(), NO_SPACE);
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_flag_disarms_an_alarm_of_the_last_release() {
+    let Some(last_release) = tools::require(tools::LastRelease) else {
+        return;
+    };
+    let mut own = start_with(|config| {
+        Config {
+            binary: last_release,
+            ..config
+        }
+        .flag("--quota-backend-bytes=1Mi")
+    });
+    fill(&own.node.rpc(), 100_000).await;
     own.node.terminate();
-    own.node.config.extra.push("--auto-disarm-nospace".to_owned());
+    own.node.config.binary = binary();
+    own.node.config.extra = vec!["--auto-disarm-nospace".to_owned()];
     own.node.restart();
     let rpc = own.node.rpc();
     until_async("a write", LIMIT, async || put(&rpc, "key", "1").await.ok()).await;

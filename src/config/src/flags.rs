@@ -151,7 +151,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Member, Full, "listen-client-http-urls", Kind::Urls, "", Same, "Comma-separated URLs for HTTP requests only. If it is set, the client URLs serve only gRPC."),
 
     flag(Limits, Full, "quota-backend-bytes", Kind::IntSize, "0", Same, "Size of the data in bytes at which writes are refused. 0: 2 GiB. Negative: no limit."),
-    flag(Limits, Full, "auto-disarm-nospace", Kind::Bool, "false", Same, "When the quota has room, also disarm a NOSPACE alarm that a client has raised for this member. Members always disarm those that they have raised. Quorate only."),
+    flag(Limits, Full, "auto-disarm-nospace", Kind::Bool, "false", Same, "When the quota has room, also disarm a NOSPACE alarm that release 0.5.0 or etcd has left. Members always disarm those that they raise now. Quorate only."),
     flag(Limits, Full, "prefix-quotas", Kind::List, "", Same, "Comma-separated limits for the live keys and values below a prefix, as in /shop/=100MiB. The smallest of all members counts. 0: no limit. Quorate only."),
     flag(Limits, Full, "user-rate-limits", Kind::List, "", Same, "Comma-separated limits for the requests per second that a user may send to this member, as in alice=100,*=1000,root=0. *: each other user, and each address of callers without a name. 0: no limit. Quorate only."),
     flag(Limits, Full, "max-txn-ops", Kind::Uint, "128", Same, "Maximum number of operations in a transaction."),

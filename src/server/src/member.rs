@@ -260,7 +260,7 @@ impl Member {
             member_id,
             alarm: alarm as i32,
             active,
-            is_automatic: alarm == AlarmType::Nospace,
+            is_automatic: (alarm == AlarmType::Nospace).then_some(true),
         };
         self.propose_own(&Command::AlarmSet(set)).await
     }

@@ -115,7 +115,10 @@ impl Member {
             member_id: self.id.0,
             alarm: AlarmType::Nospace as i32,
         };
-        let quota = self.limits.quota_bytes.filter(|_| self.store.is_automatic(&own));
+        let quota = self
+            .limits
+            .quota_bytes
+            .filter(|_| self.store.is_automatic(&own) == Some(true));
         quota.map_or(0, |quota| {
             bytes_to_end_alarm(quota, *self.nospace_proposal.refused_bytes.lock())
         })
@@ -164,26 +167,29 @@ impl Member {
 }
 
 /// Disarms this member's alarm when it has room. The leader also disarms those of members that are absent, which raise them
-/// again if they return without room. An alarm that a client has raised stays, unless `includes_all` is set. Runs until the
-/// future is dropped.
-pub async fn disarm(member: Arc<Member>, includes_all: bool) {
+/// again if they return without room. An alarm that a client has raised stays. So does one of unknown origin, unless
+/// `includes_unknown` is set. Runs until the future is dropped.
+pub async fn disarm(member: Arc<Member>, includes_unknown: bool) {
     let store = &member.store;
     loop {
         sleep(CHECK_INTERVAL).await;
         for alarm in store.alarms() {
-            let is_automatic = store.is_automatic(&alarm);
-            if alarm.alarm() != AlarmType::Nospace || alarm.member_id == 0 || !(is_automatic || includes_all) {
+            let origin = store.is_automatic(&alarm);
+            let is_own = alarm.member_id == member.id.0;
+            let refused_bytes = *member.nospace_proposal.refused_bytes.lock();
+            // A snapshot from release 0.5.0 makes the origin unknown, although this process has raised the alarm.
+            let is_automatic = origin.unwrap_or(includes_unknown || is_own && refused_bytes.is_some());
+            if alarm.alarm() != AlarmType::Nospace || alarm.member_id == 0 || !is_automatic {
                 continue;
             }
-            let reason = if alarm.member_id == member.id.0 {
-                let refused_bytes = *member.nospace_proposal.refused_bytes.lock();
+            let reason = if is_own {
                 let lacks_room = |quota| is_exhausted(store.quota_used_bytes(), quota, refused_bytes);
                 (!member.limits.quota_bytes.is_some_and(lacks_room)).then_some("there is room again")
             } else {
                 let is_absent = !member.node.connected(Duration::ZERO).contains(&alarm.member_id);
                 let has_left = store.member(MemberId(alarm.member_id)).is_none();
                 let leads = member.node.leader() == Some(member.id.0);
-                (leads && (has_left || is_automatic && is_absent)).then_some("its member is absent")
+                (leads && (has_left || origin.is_some() && is_absent)).then_some("its member is absent")
             };
             let Some(reason) = reason else { continue };
             match member.set_alarm(alarm.member_id, AlarmType::Nospace, false).await {

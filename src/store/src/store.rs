@@ -257,7 +257,7 @@ impl Store {
     }
 
     /// Whether a member has raised this alarm by itself, so that a member may disarm it too.
-    pub fn is_automatic(&self, alarm: &AlarmMember) -> bool {
+    pub fn is_automatic(&self, alarm: &AlarmMember) -> Option<bool> {
         self.root.current.load().tables.read().alarms.is_automatic(alarm)
     }
 

@@ -1,6 +1,6 @@
 //! Members with default settings on volumes that are far smaller than their quota.
 
-use quorate_kit::{Config, Node, requires};
+use quorate_kit::{Node, requires};
 use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 
 use super::*;

@@ -138,7 +138,7 @@ impl Node {
                     member_id: alarm.member_id,
                     alarm: alarm.alarm,
                     active,
-                    is_automatic: false,
+                    is_automatic: None,
                 })
             })
         };

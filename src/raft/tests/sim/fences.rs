@@ -67,7 +67,7 @@ async fn live(world: Arc<World>) -> Report {
                 member_id: ID_PREFIX << 32 | cutover,
                 alarm: AlarmType::Corrupt.into(),
                 active,
-                is_automatic: false,
+                is_automatic: None,
             })
         };
         sleep(world.clients.millis(0..1000)).await;

@@ -9,13 +9,10 @@ use quorate_types::proto::quorate::AlarmSet;
 
 use crate::backend::{SystemTable, SystemWrite};
 
-/// The record of an alarm that a member has raised by itself. That of any other is empty.
-const AUTOMATIC: &[u8] = &[1];
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alarms {
-    /// Whether each alarm is automatic, by (member, kind).
-    raised: BTreeMap<(u64, i32), bool>,
+    /// Whether each alarm is automatic, by (member, kind). Its record has that as one byte, or is empty if it is unknown.
+    raised: BTreeMap<(u64, i32), Option<bool>>,
 }
 
 impl Alarms {
@@ -32,8 +29,9 @@ impl Alarms {
         self.raised.keys().any(|(_, raised)| *raised == kind as i32)
     }
 
-    pub fn is_automatic(&self, alarm: &AlarmMember) -> bool {
-        self.raised.get(&(alarm.member_id, alarm.alarm)) == Some(&true)
+    /// Whether a member has raised the alarm by itself. `None` if that is unknown, as for an alarm of release 0.5.0.
+    pub fn is_automatic(&self, alarm: &AlarmMember) -> Option<bool> {
+        *self.raised.get(&(alarm.member_id, alarm.alarm))?
     }
 
     pub fn has_fence(&self) -> bool {
@@ -55,7 +53,10 @@ impl Alarms {
         }
         let alarm = (member_id, kind);
         // Once a client has asked for the alarm, it stays the client's.
-        let is_automatic = is_automatic && self.raised.get(&alarm) != Some(&false);
+        let is_automatic = match self.raised.get(&alarm) {
+            Some(before) if is_automatic != Some(false) => *before,
+            _ => is_automatic,
+        };
         let changed = if active {
             self.raised.insert(alarm, is_automatic) != Some(is_automatic)
         } else {
@@ -63,7 +64,7 @@ impl Alarms {
         };
         if changed {
             let name = [&member_id.to_be_bytes()[..], &kind.to_be_bytes()].concat();
-            let record = Bytes::from_static(if is_automatic { AUTOMATIC } else { &[] });
+            let record = Bytes::from_iter(is_automatic.map(u8::from));
             system.push((SystemTable::Alarm, name.into(), active.then(|| record.into())));
         }
         (active || changed).then_some(AlarmMember { member_id, alarm: kind })
@@ -78,6 +79,8 @@ impl Alarms {
             return false;
         };
         let alarm = (u64::from_be_bytes(*member_id), kind);
-        self.raised.insert(alarm, record == AUTOMATIC).is_none()
+        self.raised
+            .insert(alarm, record.first().map(|byte| *byte == 1))
+            .is_none()
     }
 }

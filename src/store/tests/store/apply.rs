@@ -61,7 +61,7 @@ fn every_kind() -> Vec<Command> {
             member_id: 7,
             alarm: 1,
             active: true,
-            is_automatic: false,
+            is_automatic: None,
         }),
         auth(Change::UserAdd(wire::AuthUserAdd {
             name: "root".into(),
@@ -238,7 +238,7 @@ fn apply_accepts_any_decodable_command() {
             member_id: 1,
             alarm: 99,
             active: true,
-            is_automatic: false,
+            is_automatic: None,
         }),
     ];
     for command in commands {
@@ -296,7 +296,7 @@ fn alarms_forbid_what_makes_things_worse() {
             member_id: 1,
             alarm,
             active,
-            is_automatic: false,
+            is_automatic: None,
         })
     };
     let mut node = Node::new();

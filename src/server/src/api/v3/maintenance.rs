@@ -104,7 +104,7 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
                 member_id: request.member_id,
                 alarm: request.alarm,
                 active,
-                is_automatic: false,
+                is_automatic: Some(false),
             };
             match member.propose(&principal, &Command::AlarmSet(set)).await?.result? {
                 Reply::Alarm(changed) => changed.into_iter().collect(),

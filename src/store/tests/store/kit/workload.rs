@@ -270,7 +270,7 @@ impl Workload {
                 member_id,
                 alarm,
                 active,
-                is_automatic: false,
+                is_automatic: None,
             };
             self.apply(applier, Command::AlarmSet(set));
         }

@@ -285,7 +285,7 @@ fn command() -> impl Strategy<Value = Command> {
             member_id,
             alarm,
             active,
-            is_automatic: false,
+            is_automatic: None,
         })
     });
     prop_oneof![
