@@ -16,12 +16,19 @@ use crate::volume::Volume;
 
 /// A younger read probably ends by itself, and writes can wait that long.
 const READ_GRACE: Duration = Duration::from_secs(1);
+/// A client that has taken nothing for this long is not just slow.
+const STALL_MIN: Duration = Duration::from_secs(5);
+/// What a process needs to take a peer's snapshot or to defragment. Each stalled response holds a few MB that no share counts.
+const SPARE_MEMORY_MIN: u64 = 24 << 20;
 
 /// What a member has and may use, at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     pub usages: Vec<Usage>,
     pub volume: Volume,
+    /// The limit of the whole process, and what it really uses.
+    pub memory_limit: u64,
+    pub resident_bytes: u64,
     pub revision: i64,
     /// The revision of a few seconds ago.
     pub settled_revision: i64,
@@ -42,6 +49,8 @@ pub struct Ledger {
 pub struct Read {
     pub id: u64,
     pub age: Duration,
+    /// The time since its client last took a part.
+    pub stalled_for: Duration,
     /// A compaction can't remove what is visible at this revision.
     pub revision: Option<i64>,
     /// For a read of a whole commit: the size of the file at its start. The store can't reuse those pages.
@@ -71,6 +80,13 @@ impl Ledger {
     pub fn next_step(&self) -> Option<Step> {
         if let Some(read) = self.overdue_reads().find(|read| self.fills_volume(read)) {
             let cause = Resource::Volume;
+            return Some(Step::EndRead { id: read.id, cause });
+        }
+        let spare_memory = SPARE_MEMORY_MIN.max(self.memory_limit / 8);
+        if self.resident_bytes + spare_memory > self.memory_limit
+            && let Some(read) = self.reads.iter().find(|read| read.stalled_for >= STALL_MIN)
+        {
+            let cause = Resource::Memory;
             return Some(Step::EndRead { id: read.id, cause });
         }
         let worst = self.usages.iter().max_by_key(|usage| usage.pressure())?;

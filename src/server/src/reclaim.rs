@@ -7,11 +7,13 @@ pub mod long_reads;
 mod recent;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_raft::node::bump_command;
 use quorate_room::ledger::{Ledger, Step};
 use quorate_room::usage::{Resource, Usage};
+use quorate_runtime::memory_plan::anonymous_bytes;
 use quorate_store::command::Command;
 use quorate_types::proto::etcdserverpb::{AlarmType, CompactionRequest};
 use quorate_types::refusal::Limit;
@@ -108,16 +110,20 @@ impl Member {
         }
         usages.extend(self.prefix_usages(demand));
         let is_stopped = store.alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt);
+        let reads = self.reclaimer.reads.list();
         Ledger {
             usages,
             volume,
+            memory_limit: self.handshake.memory_limit_bytes.load(Ordering::Relaxed),
+            // Only reads depend on it.
+            resident_bytes: reads.first().and_then(|_| anonymous_bytes()).unwrap_or(0),
             revision,
             settled_revision,
             compacted: store.compacted(),
             may_compact: self.compacts_for_room() && !is_stopped,
             is_dispensable: demand.file_bytes == 0 && self.node.have_others_room(),
             is_removing,
-            reads: self.reclaimer.reads.list(),
+            reads,
         }
     }
 

@@ -2,6 +2,8 @@
 //! readable, so compaction waits for it. A client that takes one piece every few minutes must not delay compaction for
 //! days. The member can also revoke the response, if it needs the space sooner.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_types::{Code, Status};
@@ -32,11 +34,13 @@ pub struct Revocation {
     pub token: CancellationToken,
     /// The call has changed nothing, so the client may repeat it.
     pub is_read: bool,
+    /// Counts the steps that the client has taken, so that the member can tell a stalled response from a long one.
+    pub steps: Arc<AtomicU64>,
 }
 
 impl Revocation {
     fn status(&self) -> Status {
-        let why = "the member has ended this slow response, because writes need the space that it holds";
+        let why = "the member has ended this slow response, because it needs the space that the response holds";
         if self.is_read {
             Status::new(Code::Unavailable, format!("{why}; try again"))
         } else {
@@ -82,6 +86,7 @@ impl Pace {
             return step.await.map_err(too_slow);
         };
         let stepped = revoked.token.run_until_cancelled(step).await;
+        revoked.steps.fetch_add(1, Ordering::Relaxed);
         stepped.ok_or_else(|| revoked.status())?.map_err(too_slow)
     }
 

@@ -120,6 +120,7 @@ impl Member {
         self.reads.push(Read {
             id: self.revisions.len() as u64,
             age: Duration::ZERO,
+            stalled_for: Duration::ZERO,
             revision: Some(self.revision),
             file_bytes: None,
         });

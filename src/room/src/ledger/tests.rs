@@ -27,6 +27,7 @@ fn read(id: u64, age_secs: u64, revision: i64) -> Read {
     Read {
         id,
         age: Duration::from_secs(age_secs),
+        stalled_for: Duration::ZERO,
         revision: Some(revision),
         file_bytes: None,
     }
@@ -100,6 +101,25 @@ fn a_read_ends_only_if_writes_need_its_rows() {
         step(99 * MB, &[read(1, 60, 500), read(2, 9, 20), read(3, 5, 10)]),
         Some(Step::EndRead { id: 2, cause })
     );
+}
+
+#[test]
+fn a_process_near_its_limit_ends_a_stalled_read_and_no_long_one() {
+    let step = |resident_mib: u64| {
+        let stalled = Read {
+            stalled_for: Duration::from_secs(6),
+            ..read(2, 6, 10)
+        };
+        let ledger = Ledger {
+            memory_limit: 64 << 20,
+            resident_bytes: resident_mib << 20,
+            reads: vec![read(1, 60, 10), stalled],
+            ..ledger(quota(0, 0))
+        };
+        ledger.next_step()
+    };
+    let cause = Resource::Memory;
+    assert_eq!([step(39), step(41)], [None, Some(Step::EndRead { id: 2, cause })]);
 }
 
 #[test]

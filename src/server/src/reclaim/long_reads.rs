@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -22,48 +23,63 @@ struct Entry {
     begun: Instant,
     revision: Option<i64>,
     file_bytes: Option<u64>,
-    revoked: CancellationToken,
+    revocation: Revocation,
+    /// The number of steps at the last look, and since when it has been that.
+    progress: (u64, Instant),
 }
 
 /// The read is listed until this is dropped.
 pub struct LongRead {
     reads: LongReads,
     id: u64,
-    revoked: CancellationToken,
+    revocation: Revocation,
 }
 
 impl LongReads {
     /// [`Read`] explains the arguments.
     pub fn begin(&self, revision: Option<i64>, file_bytes: Option<u64>) -> LongRead {
-        let revoked = CancellationToken::new();
+        let revocation = Revocation {
+            token: CancellationToken::new(),
+            is_read: true,
+            steps: Arc::new(AtomicU64::new(0)),
+        };
+        let begun = Instant::now();
         let entry = Entry {
-            begun: Instant::now(),
+            begun,
             revision,
             file_bytes,
-            revoked: revoked.clone(),
+            revocation: revocation.clone(),
+            progress: (0, begun),
         };
         let mut registry = self.0.lock();
         registry.last_id += 1;
         let id = registry.last_id;
         registry.open.insert(id, entry);
         let reads = self.clone();
-        LongRead { reads, id, revoked }
+        LongRead { reads, id, revocation }
     }
 
     /// The oldest comes first.
     pub(super) fn list(&self) -> Vec<Read> {
-        let read = |(id, entry): (&u64, &Entry)| Read {
-            id: *id,
-            age: entry.begun.elapsed(),
-            revision: entry.revision,
-            file_bytes: entry.file_bytes,
+        let read = |(id, entry): (&u64, &mut Entry)| {
+            let steps = entry.revocation.steps.load(Ordering::Relaxed);
+            if steps != entry.progress.0 {
+                entry.progress = (steps, Instant::now());
+            }
+            Read {
+                id: *id,
+                age: entry.begun.elapsed(),
+                stalled_for: entry.progress.1.elapsed(),
+                revision: entry.revision,
+                file_bytes: entry.file_bytes,
+            }
         };
-        self.0.lock().open.iter().map(read).collect()
+        self.0.lock().open.iter_mut().map(read).collect()
     }
 
     pub(super) fn revoke(&self, id: u64) {
         if let Some(entry) = self.0.lock().open.remove(&id) {
-            entry.revoked.cancel();
+            entry.revocation.token.cancel();
         }
     }
 }
@@ -71,8 +87,7 @@ impl LongReads {
 impl LongRead {
     /// For a call that has changed nothing.
     pub fn revocation(&self) -> Option<Revocation> {
-        let token = self.revoked.clone();
-        Some(Revocation { token, is_read: true })
+        Some(self.revocation.clone())
     }
 }
 

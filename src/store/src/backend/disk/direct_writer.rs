@@ -19,7 +19,7 @@ const BLOCK: usize = 4096;
 const BLOCKS: usize = 256;
 const EXTENT: u64 = (BLOCK * BLOCKS) as u64;
 /// So many extents are held in memory. The next one causes a write without a sync.
-const EXTENTS_MAX: usize = 32;
+const EXTENTS_MAX: usize = 4;
 /// With [`DirectWriter::with_few_syncs`], this much is written between two syncs. It bounds the last sync on a file
 /// system that has no direct writes.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
