@@ -403,6 +403,7 @@ impl Member {
         if barrier.is_open() {
             return Ok(());
         }
+        outage::turn_away_if_corrupt(self).await?;
         let mut timer = BarrierTimer::start(barrier);
         match outage::await_leader(self, timer.began().into(), pin!(barrier.pass_round())).await? {
             Some(Ok(passed)) => {

@@ -1,4 +1,4 @@
-//! Turns calls away while this member can't serve and others may: while it starts, is cut off, or is far behind. Calls
+//! Turns calls away while this member can't serve and others may: while it starts, is cut off, far behind or corrupt. Calls
 //! that need only its own data are not affected once it has started.
 //!
 //! Only a call that has had no effect may get [`Error::TurnedAway`], because clients then repeat even a write.
@@ -34,6 +34,14 @@ pub async fn turn_away(member: &Member) -> Result<(), Error> {
         if !can_serve(member) {
             return Err(Error::TurnedAway);
         }
+    }
+    Ok(())
+}
+
+/// [`turn_away`] for a read. In any other outage, the read finds out by itself that it gets nowhere.
+pub async fn turn_away_if_corrupt(member: &Member) -> Result<(), Error> {
+    if has_started(member) && member.node.outage() == Some(Outage::Corrupt) {
+        return turn_away(member).await;
     }
     Ok(())
 }

@@ -90,9 +90,7 @@ pub fn main() -> ExitCode {
     let stop_signal = StopSignal::default();
     let ended = run(&config, &telemetry, &opening, &stop_signal);
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
-    // With `auto`, a member whose volume can't hold a second file is better replaced.
-    let has_room = || !is_auto || stand_in::may_have_room(&config.data_dir);
-    let can_copy = || reexec::lost_store().is_none() && stand_in::is_possible(&config.data_dir) && has_room();
+    let can_copy = || reexec::lost_store().is_none() && stand_in::is_possible(&config.data_dir);
     match &ended {
         Ok(StopReason::Signal(signal)) => info!(signal, "stopped"),
         Ok(StopReason::StoreLost(cause)) if can_copy() => {

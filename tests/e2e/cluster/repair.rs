@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use quorate_kit::background::wait_for;
 use quorate_kit::volume::Volume;
 use quorate_kit::wait::until;
-use quorate_kit::{Cluster, Node, requires};
+use quorate_kit::{Cluster, Node, http, requires};
 use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse, RangeRequest, RangeResponse};
 use tonic::{Code, Status};
 
 use super::{members, others, query};
 use crate::auto::{WAIT_TIMEOUT, wait_for_log};
+use crate::mounts::{Tmpfs, fill_up};
 use crate::support::{TestDir, noise};
 
 /// The start reads all keys, and no value.
@@ -20,6 +21,7 @@ const KEY: &str = "needle-in-a-haystack";
 const VALUE: &str = "the value that will be corrupted";
 
 const COPIED: &str = "took a copy of a peer's data";
+const DISCARDED: &str = "discarded the corrupt store";
 
 fn file(node: &Node, name: &str) -> PathBuf {
     node.config.data_dir().join("member").join(name)
@@ -179,6 +181,39 @@ fn a_member_starts_with_a_corrupt_entry_that_it_has_applied_and_leads_a_follower
         wait_whole(&mut cluster[member]);
     }
     assert!(cluster[0].log().contains("a segment of the log is corrupt"));
+}
+
+#[test]
+fn a_corrupt_member_turns_clients_away_and_makes_room_for_its_copy() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let _small = Tmpfs::mount(dir.path(), 200);
+    let data = dir.path().join("data");
+    let options = members(3).flag_of(2, &format!("--data-dir={}", data.display()));
+    let mut cluster = fill(options.start());
+    for number in 0..24 {
+        put(&cluster, 0, &format!("large/{number}"), &noise(1_000_000));
+    }
+    cluster.wait_equal();
+    cluster[2].terminate();
+    let ballast = dir.path().join("ballast");
+    fill_up(&ballast);
+    let ballast = File::options().write(true).open(ballast).unwrap();
+    ballast.set_len(ballast.metadata().unwrap().len() - (18 << 20)).unwrap();
+    flip(&data.join("member/store.redb"), VALUE);
+    // Without a second intact member, it must keep its file.
+    cluster[1].terminate();
+    cluster[2].restart();
+    until("a read to be turned away", WAIT_TIMEOUT, || {
+        (get(&cluster[2], KEY).unwrap_err().message() == "there is no connection available").then_some(())
+    });
+    assert_eq!(http::get(cluster[2].address(), "/readyz").unwrap().status, 503);
+    wait_for_log(&cluster[2], "failed to receive a snapshot");
+    assert!(!cluster[2].log().contains(DISCARDED));
+
+    cluster[1].restart();
+    wait_for_log(&cluster[2], DISCARDED);
+    wait_whole(&mut cluster[2]);
 }
 
 /// The bits flip in the image below the file system, so the page cache keeps the right bytes until the volume is gone.

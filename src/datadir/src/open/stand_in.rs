@@ -1,9 +1,10 @@
 //! Opens the log of a member whose store is corrupt, and an empty store in its place.
 //!
 //! The member can then vote and acknowledge entries. The stand-in lives in memory, and knows only the members. The corrupt
-//! file is not opened, and keeps its name until a snapshot from a peer is durable.
+//! file is not opened, and keeps its name until a snapshot from a peer is durable. Only a volume without room for both loses
+//! it earlier.
 
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,11 +27,23 @@ pub fn is_possible(root: &Path) -> bool {
     })
 }
 
-/// False if the volume has less free space than half of the corrupt file. A copy has none of that file's free pages.
-pub fn may_have_room(root: &Path) -> bool {
+/// Whether the volume has less free space than the corrupt file takes.
+pub fn lacks_room(root: &Path) -> bool {
     let (store, _) = DataDir::files(root, None);
     let allocated = std::fs::metadata(store).map_or(0, |file| file.blocks() * 512);
-    quorate_os::fs::free_bytes(root).is_none_or(|free| free >= allocated / 2)
+    quorate_os::fs::free_bytes(root).is_some_and(|free| free < allocated)
+}
+
+/// Gives the space of the corrupt file to its copy. The rest still counts as a corrupt store, and never as a new one. Blocks.
+pub fn discard_corrupt_file(root: &Path) -> std::io::Result<()> {
+    const REMAINS: &[u8] = b"This store was corrupt, and has made room for a copy from a peer.\n";
+    let remains = REMAINS.repeat(256);
+    let (store, _) = DataDir::files(root, None);
+    let file = std::fs::File::options().write(true).open(store)?;
+    file.write_all_at(&remains, 0)?;
+    file.sync_data()?;
+    file.set_len(remains.len() as u64)?;
+    file.sync_all()
 }
 
 /// Blocks.

@@ -105,6 +105,12 @@ impl Node {
         self.is_quorum(|id| peers.get(&id).is_some_and(|health| !health.disk_is_full))
     }
 
+    /// The peers that report intact data, and keep up.
+    pub fn fit_peers(&self) -> BTreeSet<u64> {
+        let peers = self.shared.peers_health(AGE_MAX).into_iter();
+        peers.filter(|(_, health)| !health.unfit).map(|(id, _)| id).collect()
+    }
+
     pub(crate) fn record_health(&self, peer: u64, health: Health) {
         self.shared.peer_health.record(peer, health);
     }

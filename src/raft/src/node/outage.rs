@@ -27,6 +27,8 @@ pub enum Outage {
     CutOff,
     /// For longer than a request may take, it has lacked an entry that another member has applied.
     Behind,
+    /// Its store is corrupt, and that of another member is not.
+    Corrupt,
 }
 
 impl fmt::Display for Outage {
@@ -34,6 +36,7 @@ impl fmt::Display for Outage {
         f.write_str(match self {
             Self::CutOff => "this member is cut off, and reaches no leader",
             Self::Behind => "this member is too far behind the others",
+            Self::Corrupt => "this member's store is corrupt, and it waits for a peer's copy",
         })
     }
 }
@@ -71,6 +74,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         }
         let outage = if leaderless > leaderless_max && (served_upto.is_some() || shared.may_others_be_a_quorum()) {
             Some(Outage::CutOff)
+        } else if shared.store.damage().is_some() && peers.values().any(|health| health.has_leader && !health.unfit) {
+            Some(Outage::Corrupt)
         } else {
             (behind.max(last_lag) > shared.clocks.proposal_ttl()).then_some(Outage::Behind)
         };

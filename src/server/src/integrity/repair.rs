@@ -11,6 +11,7 @@
 use super::quarantine::{LEADER_TRANSFER_TIMEOUT, PendingCopy};
 use super::scrub;
 use crate::member::Member;
+use quorate_datadir::open::stand_in;
 use quorate_datadir::peers;
 use quorate_raft::node::resync::{Resync, ResyncError};
 use quorate_types::Backoff;
@@ -33,30 +34,38 @@ const COPY_PATIENCE: Duration = Duration::from_secs(10);
 /// How often a state that lasts is logged again.
 const REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Watches over the store of a member that serves, until it has to restart; then calls `restart`.
-pub async fn run(member: Arc<Member>, pending: PendingCopy, restart: impl Fn()) {
+/// How a member with a corrupt store starts again.
+pub enum Restart {
+    WithCopy,
+    /// With a stand-in, because the copy needs the space of the corrupt file. The text names the corruption.
+    WithoutStore(String),
+}
+
+/// Watches over the store of a member that serves, until it has to restart.
+pub async fn run(member: Arc<Member>, pending: PendingCopy) -> Restart {
     loop {
         sleep(POLL_INTERVAL).await;
         let Some(damage) = member.store.damage() else { continue };
         warn!(what = damage.what, "this member's store is corrupt");
-        let is_copy_pending = tokio::select! {
-            is_copy_pending = take_copy(&member, &pending) => is_copy_pending,
-            () = do_without_copy(&member) => false,
+        let restart = tokio::select! {
+            restart = take_copy(&member, &pending) => restart,
+            () = do_without_copy(&member) => None,
         };
-        if is_copy_pending {
+        if let Some(restart) = restart {
             member.node.step_down(LEADER_TRANSFER_TIMEOUT).await;
-            return restart();
+            return restart;
         }
         info!("this member's store is whole again");
     }
 }
 
-/// Asks the peers until the store needs no copy any more, or until one waits for the next start. True in that case.
-pub async fn take_copy(member: &Member, pending: &PendingCopy) -> bool {
+/// Asks the peers until the store needs no copy any more, or until the member must restart.
+pub async fn take_copy(member: &Member, pending: &PendingCopy) -> Option<Restart> {
     let mut backoff = BACKOFF;
     let mut report_at = Instant::now() + COPY_PATIENCE;
     // Only once, or members that are all corrupt would pass the leadership around.
     let mut hands_over = true;
+    let mut has_discarded = false;
     while member.store.needs_copy() {
         if std::mem::take(&mut hands_over) {
             member.node.step_down(LEADER_TRANSFER_TIMEOUT).await;
@@ -66,9 +75,17 @@ pub async fn take_copy(member: &Member, pending: &PendingCopy) -> bool {
             Ok(Resync::Ready(copy)) => {
                 info!("took a copy of a peer's data; starting again with it");
                 pending.set(copy);
-                return true;
+                return Some(Restart::WithCopy);
             }
-            Ok(Resync::Installed) => return false,
+            Ok(Resync::Installed) => return None,
+            Err(ResyncError::Failed) if !has_discarded && must_make_room(member) => {
+                if let Some(damage) = member.store.damage().filter(|_| !member.store.is_stand_in()) {
+                    return Some(Restart::WithoutStore(damage.what));
+                }
+                has_discarded = true;
+                discard_corrupt_file(member).await;
+                continue;
+            }
             Err(error) => {
                 // Release 0.5.0 sends a copy only while it leads.
                 hands_over = matches!(error, ResyncError::NoLeader);
@@ -81,7 +98,24 @@ pub async fn take_copy(member: &Member, pending: &PendingCopy) -> bool {
         let after_failure = (begun.elapsed() * FAILED_PAUSE_FACTOR).min(REPORT_INTERVAL);
         sleep(backoff.next_delay().max(after_failure)).await;
     }
-    false
+    None
+}
+
+/// Whether a copy needs the space of the corrupt file, and a quorum of other members has intact data.
+fn must_make_room(member: &Member) -> bool {
+    let fit = member.node.fit_peers();
+    member.node.is_quorum(|id| fit.contains(&id)) && stand_in::lacks_room(&member.data_dir)
+}
+
+async fn discard_corrupt_file(member: &Member) {
+    // A leader's snapshot may have replaced the corrupt file meanwhile.
+    let (store, data_dir) = (member.store.clone(), member.data_dir.clone());
+    let discard = move || store.is_stand_in().then(|| stand_in::discard_corrupt_file(&data_dir));
+    match tokio::task::spawn_blocking(discard).await {
+        Ok(Some(Ok(()))) => warn!("discarded the corrupt store, because its volume has no room for a second one"),
+        Ok(Some(Err(error))) => warn!(%error, "could not discard the corrupt store"),
+        Ok(None) | Err(_) => {}
+    }
 }
 
 /// Reports what is lost, and returns when nothing is.
@@ -122,6 +156,11 @@ async fn examine(member: &Arc<Member>) -> anyhow::Result<()> {
         return Ok(());
     }
     match (member.store.describe_loss(&scrub::values(member).await?), in_pages) {
+        (Some(lost), _) if !member.node.fit_peers().is_empty() => error!(
+            lost,
+            "this member has lost values that a peer still has: leave those keys as they are, and check that this volume has \
+             room for a copy of the store"
+        ),
         (Some(lost), _) => error!(
             lost,
             "this member has lost values, and serves all others: put or delete the keys whose current value is lost, and \

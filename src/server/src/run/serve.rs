@@ -3,7 +3,8 @@
 use super::start_frontend::Frontend;
 use super::stop_signals::{Events, StopReason};
 use super::{memory_limit, place_record, stop_wait, systemd, watch_hub};
-use crate::integrity::{periodic_check, quarantine, repair, scrub};
+use crate::integrity::repair::{self, Restart};
+use crate::integrity::{periodic_check, quarantine, scrub};
 use crate::member::Member;
 use crate::{access, auto_compaction, defragment, quota, reclaim};
 use quorate_config::{COMPACT_HASH_CHECK, Config};
@@ -57,7 +58,14 @@ pub(super) async fn serve(
     let restart = move || reporter.report(StopReason::Restart);
     tasks.spawn(scrub::run(member.clone()));
     tasks.spawn(repair::remember_peers(member.clone()));
-    tasks.spawn(repair::run(member.clone(), copy.clone(), restart.clone()));
+    let reporter = events.reporter.clone();
+    let repaired = repair::run(member.clone(), copy.clone());
+    tasks.spawn(async move {
+        reporter.report(match repaired.await {
+            Restart::WithCopy => StopReason::Restart,
+            Restart::WithoutStore(cause) => StopReason::StoreLost(cause),
+        });
+    });
     tasks.spawn(quarantine::run(member.clone(), config.data_dir.clone(), copy, restart));
 
     let ended = tokio::select! {
