@@ -94,13 +94,7 @@ impl Cluster for GlobalFlags {
     async fn destination(&self, source: Option<&Self>, patience: Duration) -> Result<Destination> {
         let mut second = None;
         if let Some(source) = source {
-            let mut as_source = self.without_login().await?;
-            if let Credentials::Password { user, password } = source.credentials()? {
-                as_source.user = Some(user);
-                as_source.password = Some(password);
-                as_source.fallback_password = source.fallback_password.clone();
-            }
-            second = Some(as_source.patient_client("new").await?);
+            second = Some(self.with_login_of(source).await?.patient_client("new").await?);
         }
         Ok(Destination::new(self.patient_client("new").await?, second, patience))
     }
@@ -114,6 +108,16 @@ impl Cluster for GlobalFlags {
             auth_jwt_token: None,
             ..self.with_endpoints(endpoints.join(","))
         })
+    }
+
+    async fn with_login_of(&self, source: &Self) -> Result<Self> {
+        let mut as_source = self.without_login().await?;
+        if let Credentials::Password { user, password } = source.credentials()? {
+            as_source.user = Some(user);
+            as_source.password = Some(password);
+            as_source.fallback_password = source.fallback_password.clone();
+        }
+        Ok(as_source)
     }
 
     fn login(&self) -> Result<Credentials> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use quorate_backup::format_time;
-use quorate_import::{Cluster, Options, Report};
+use quorate_import::{Cluster, Report};
 use quorate_stream::plan::{NOT_ROOT, Plan};
 use quorate_stream::{Error, Reporter, halt, is_transient, now_ms, promotion};
 use quorate_types::proto::etcdserverpb::AlarmRequest;
@@ -237,15 +237,10 @@ async fn promote(from: &GlobalFlags, to: &GlobalFlags, stop_writes: bool, output
     }
     let pair = connect(from, to, PROMOTION_PATIENCE).await;
     let pair = pair.map_err(|error| anyhow!("{error:#}. If the source is gone, leave --from out"))?;
-    let omissions = pair.omissions(from, to).await?;
-    let options = Options {
-        stop_writes,
-        ..Options::default()
-    };
     let mut report = Report::new(pair.reporter.clone());
-    let finished = pair.finish(&options, from, to, &mut report).await;
+    let omissions = pair.promote(stop_writes, from, to, &mut report).await;
     output.add(report);
-    finished?;
+    let omissions = omissions?;
     // They can follow only now, because a standby accepts no other writes.
     ensure!(
         omissions.is_empty(),

@@ -20,6 +20,8 @@ pub trait Cluster: Sized {
     async fn destination(&self, source: Option<&Self>, patience: Duration) -> Result<Destination>;
     /// The same endpoints and certificates, without a user or a token.
     async fn without_login(&self) -> Result<Self>;
+    /// The same endpoints and certificates, with the user and the password of `source` if it has any.
+    async fn with_login_of(&self, source: &Self) -> Result<Self>;
     fn login(&self) -> Result<Credentials>;
     /// Another reading of the password, for when that of [`Self::login`] is refused.
     fn fallback_password(&self) -> Option<&str>;

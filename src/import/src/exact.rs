@@ -100,14 +100,25 @@ impl Pair {
         Replicator::new(&self.source, &self.destination, scope, self.patience, &*self.reporter)
     }
 
-    /// What the copy leaves behind.
-    pub async fn omissions<C: Cluster>(&self, from: &C, to: &C) -> Result<Vec<String>> {
-        match self.plan {
-            Plan::Exact(scope) | Plan::Done(Finished { scope, .. }) => {
-                omissions::list(from, to, self.copied(scope).await?).await
-            }
-            Plan::Outdated | Plan::Inexact(_) => Ok(Vec::new()),
-        }
+    /// Promotes the standby. Returns what it lacks then.
+    pub async fn promote<C: Cluster>(
+        &self,
+        stop_writes: bool,
+        from: &C,
+        to: &C,
+        output: &mut Report,
+    ) -> Result<Vec<String>> {
+        let (Plan::Exact(scope) | Plan::Done(Finished { scope, .. })) = self.plan else {
+            bail!(OUTDATED);
+        };
+        let copied = self.copied(scope).await?;
+        let options = Options {
+            stop_writes,
+            ..Options::default()
+        };
+        self.finish(&options, from, async { Ok(()) }, output).await?;
+        let omissions = omissions::list(from, to, copied).await;
+        omissions.context("the standby is promoted, but run this command again")
     }
 
     async fn copied(&self, scope: StandbySource) -> Result<omissions::Copied> {
@@ -117,8 +128,14 @@ impl Pair {
         })
     }
 
-    /// Cuts over as soon as the standby has caught up, or with `follow` after a signal.
-    pub async fn finish<C: Cluster>(&self, options: &Options, from: &C, to: &C, output: &mut Report) -> Result<()> {
+    /// Cuts over as soon as the standby has caught up, or with `follow` after a signal and `check`.
+    async fn finish(
+        &self,
+        options: &Options,
+        from: &impl Cluster,
+        check: impl Future<Output = Result<()>>,
+        output: &mut Report,
+    ) -> Result<()> {
         let Options {
             follow, stop_writes, ..
         } = *options;
@@ -175,7 +192,7 @@ impl Pair {
                 begun = operator => begun?,
             }
             // The first check may be days old.
-            omissions::check(options, from, to, self.copied(scope).await?).await?;
+            check.await?;
         }
         let mut promotion = Promotion::new(&replicator, cutover.fence().map(|alarm| alarm.id));
         promotion.is_partial = options.partial;
@@ -286,32 +303,37 @@ pub(super) async fn import<C: Cluster>(
         Attempt::Exact(pair) => pair,
         Attempt::Impossible(reason) => return Ok(Attempt::Impossible(reason)),
     };
-    match pair.plan {
-        Plan::Exact(scope) | Plan::Done(Finished { scope, .. }) => {
-            // After a rehearsal, the old cluster may have got data that no copy includes. A fence stops all but etcd's v2 writes.
-            let mut copied = pair.copied(scope).await?;
-            copied.users |= matches!(pair.plan, Plan::Done(done) if done.is_fenced);
-            omissions::check(options, from, to, copied).await?;
-            warn_of_omissions(&pair, scope, from).await?;
-        }
-        Plan::Outdated | Plan::Inexact(_) => {}
-    }
-    match (options.dry_run, &pair.plan) {
-        (_, Plan::Outdated) if options.replace => {
+    let scope = match pair.plan {
+        Plan::Exact(scope) | Plan::Done(Finished { scope, .. }) => scope,
+        Plan::Outdated if options.replace => {
             return Ok(Attempt::Impossible("the new cluster has data of an earlier import"));
         }
-        (_, Plan::Outdated | Plan::Inexact(_)) => bail!(OUTDATED),
+        Plan::Outdated | Plan::Inexact(_) => bail!(OUTDATED),
+    };
+    // After a rehearsal, the old cluster may have got data that no copy includes. A fence stops all but etcd's v2 writes.
+    let has_taken_over = matches!(pair.plan, Plan::Done(done) if done.is_fenced);
+    let mut copied = pair.copied(scope).await?;
+    copied.users |= has_taken_over;
+    let check = omissions::Check::first(options, from, to, copied, has_taken_over, &*pair.reporter).await?;
+    warn_of_omissions(&pair, scope, from).await?;
+    match (options.dry_run, &pair.plan) {
         (_, Plan::Done(done)) if options.replace && !done.is_fenced && done.keys != ImportedKeys::Unchanged => {
             return Ok(Attempt::Impossible("the new cluster has data of an earlier import"));
         }
         // Behind a fence, those changes are probably the only copy of what clients have written since the cutover.
         (_, Plan::Done(done)) if options.replace && done.keys == ImportedKeys::Changed => bail!(REHEARSED),
-        (false, _) => pair.finish(options, from, to, output).await?,
-        (true, Plan::Exact(_)) => {
+        (false, _) => {
+            pair.finish(options, from, check.before_cutover(from, to), output)
+                .await?;
+            if options.stop_writes && !has_taken_over {
+                check.after_cutover(from, to).await?;
+            }
+        }
+        (true, Plan::Done(done)) => output.line(format_args!("would copy nothing, because {}", state_of(*done))),
+        (true, _) => {
             preview(&pair.source, options.v2, output).await?;
             options.preview(0, None, output);
         }
-        (true, Plan::Done(done)) => output.line(format_args!("would copy nothing, because {}", state_of(*done))),
     }
     Ok(Attempt::Exact(()))
 }

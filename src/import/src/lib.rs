@@ -4,7 +4,7 @@
 //! * Where that is impossible, it copies the current values, follows their changes, and compares both clusters at the
 //!   end: `live` for the v3 API, with the [`key_copier`]; `v2` for the v2 API and from there to v3.
 //! * Those two check the new cluster's `quotas` before they delete or write a key.
-//! * All imports check the [`logins`] and their `omissions` first, and end with the same `cutover`.
+//! * All imports check the [`logins`] and their `omissions` first, end with the same `cutover`, and then check for omissions again.
 //!
 //! The caller provides each [`Cluster`], and prints the [`Report`].
 

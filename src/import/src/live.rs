@@ -68,7 +68,7 @@ pub async fn run(
     if logins::would_be_open(&copy).await? {
         bail!(logins::WOULD_BE_OPEN);
     }
-    omissions::check(options, source, destination, omissions::Copied::default()).await?;
+    let check = omissions::Check::first(options, source, destination, Default::default(), false, &*reporter).await?;
     let mut lineage = 0;
     if options.stop_writes {
         let status = plan::inspect(&destination.destination(None, PATIENCE).await?).await?;
@@ -108,6 +108,7 @@ pub async fn run(
             };
             let outcome = cutover.run(&mut copied, &*reporter).await?;
             outcome.report(copied.expiry, output);
+            check.after_cutover(source, destination).await?;
         } else if !is_fenced {
             Outcome::Writable.report(Expiry::default(), output);
         }
@@ -138,11 +139,14 @@ pub async fn run(
     let mut stream = ChangeStream::new(&copy, revision, options.stop_writes, &*reporter).await?;
     if options.follow {
         stream.follow(cutover.wait_for_operator(&*reporter)).await?;
-        omissions::check(options, source, destination, omissions::Copied::default()).await?;
+        check.before_cutover(source, destination).await?;
     }
     let outcome = cutover.run(&mut stream, &*reporter).await?;
     stream.found.report(output)?;
     outcome.report(stream.expiry, output);
+    if options.stop_writes {
+        check.after_cutover(source, destination).await?;
+    }
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use std::fmt;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorate_client::{Client, Code, Status};
-use quorate_stream::is_denied;
+use quorate_stream::{Reporter, is_denied};
 use quorate_types::limits;
 use quorate_types::proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthUserGetRequest, AuthUserListRequest,
@@ -28,26 +28,79 @@ pub struct Copied {
     pub users: bool,
 }
 
-pub async fn check(options: &Options, from: &impl Cluster, to: &impl Cluster, copied: Copied) -> Result<()> {
-    let is_part = !options.prefix.is_empty() || !options.new_prefix().is_empty() || options.v2;
-    if options.partial || is_part {
-        return Ok(());
+/// The check of one import. It is repeated, because the old cluster changes during the copy, and no fence stops etcd's v2 writes.
+pub struct Check {
+    copied: Copied,
+    /// The import is only of a part, or the operator has accepted a loss.
+    is_waived: bool,
+    has_confirmed_passwords: bool,
+}
+
+impl Check {
+    /// `has_taken_over`: an earlier run has ended the cutover.
+    pub async fn first<C: Cluster>(
+        options: &Options,
+        from: &C,
+        to: &C,
+        copied: Copied,
+        has_taken_over: bool,
+        reporter: &dyn Reporter,
+    ) -> Result<Self> {
+        let mut check = Self {
+            copied,
+            is_waived: !options.prefix.is_empty() || !options.new_prefix().is_empty() || options.v2,
+            has_confirmed_passwords: options.partial,
+        };
+        if options.partial && !check.is_waived {
+            // An operator who only confirms the passwords accepts no loss of keys.
+            let omissions = list(from, to, copied).await;
+            for omission in omissions.unwrap_or_else(|error| vec![format!("whatever is unknown ({error:#})")]) {
+                reporter.note(&format!("warning: --partial leaves behind {omission}"));
+                check.is_waived = true;
+            }
+        } else if has_taken_over {
+            check.after_cutover(from, to).await?;
+        } else {
+            check.before_cutover(from, to).await?;
+        }
+        Ok(check)
     }
-    let mut omissions = list(from, to, copied).await?;
-    // Last, because its only remedy also waives the others.
-    if omissions.is_empty() {
-        omissions.extend(passwords(from, copied).await?);
+
+    pub async fn before_cutover<C: Cluster>(&self, from: &C, to: &C) -> Result<()> {
+        let omissions = self.omissions(from, to).await?;
+        ensure!(
+            omissions.is_empty(),
+            "the import stops, because it would leave data behind: {omissions}. To go on without them, run it with --partial"
+        );
+        Ok(())
     }
-    ensure!(
-        omissions.is_empty(),
-        "the import would leave data behind, so the new cluster has not taken over: {}. To go on without them, add --partial",
-        omissions.join("; ")
-    );
-    Ok(())
+
+    pub async fn after_cutover<C: Cluster>(&self, from: &C, to: &C) -> Result<()> {
+        let omissions = self.omissions(from, to).await;
+        let omissions = omissions.context("the new cluster has taken over, but run this command again")?;
+        ensure!(
+            omissions.is_empty(),
+            "the new cluster has taken over, but lacks {omissions}. Keep the old one running until then, and run this command \
+             again. To do without them, add --partial"
+        );
+        Ok(())
+    }
+
+    async fn omissions<C: Cluster>(&self, from: &C, to: &C) -> Result<String> {
+        if self.is_waived {
+            return Ok(String::new());
+        }
+        let mut omissions = list(from, to, self.copied).await?;
+        // Last, because its only remedy would also waive the others.
+        if omissions.is_empty() && !self.has_confirmed_passwords {
+            omissions.extend(passwords(from, self.copied).await?);
+        }
+        Ok(omissions.join("; "))
+    }
 }
 
 /// Each omission comes with its remedy.
-pub async fn list(from: &impl Cluster, to: &impl Cluster, copied: Copied) -> Result<Vec<String>> {
+pub async fn list<C: Cluster>(from: &C, to: &C, copied: Copied) -> Result<Vec<String>> {
     if copied.v2 && copied.users {
         return Ok(Vec::new());
     }
@@ -55,7 +108,7 @@ pub async fn list(from: &impl Cluster, to: &impl Cluster, copied: Copied) -> Res
     omissions.context("check what the copy would leave behind")
 }
 
-async fn find(from: &impl Cluster, to: &impl Cluster, copied: Copied) -> Result<Vec<String>> {
+async fn find<C: Cluster>(from: &C, to: &C, copied: Copied) -> Result<Vec<String>> {
     let old = from.quick_client().await?;
     let users = match access(&old).await {
         Err(status) if is_denied(&status) => {

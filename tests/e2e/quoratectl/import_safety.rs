@@ -288,7 +288,7 @@ fn an_import_leaves_v2_keys_users_and_limits_behind_only_on_request() {
         expect(&line, false, omission);
         v3(&used, command);
     }
-    expect(&line, false, "has not taken over: v2 keys such as /two");
+    expect(&line, false, "would leave data behind: v2 keys such as /two");
     assert_eq!(v3(&used, "get own"), "own\n1\n");
     expect(&format!("{line} --partial"), true, "1 keys are equal");
 }

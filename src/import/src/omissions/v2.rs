@@ -25,7 +25,7 @@ const TTL_SLACK_SECS: i64 = 10;
 type Nodes = BTreeMap<String, Node>;
 
 /// Each omission comes with its remedy.
-pub async fn find(from: &impl Cluster, to: &impl Cluster, is_quorate: bool) -> Result<Vec<String>> {
+pub async fn find<C: Cluster>(from: &C, to: &C, is_quorate: bool) -> Result<Vec<String>> {
     let status = from.quick_client().await?.send(StatusRequest {}).await.map_err(text)?;
     if !is_quorate && !WITH_V2_API.iter().any(|minor| status.version.starts_with(minor)) {
         return Ok(Vec::new());
@@ -47,9 +47,23 @@ pub async fn find(from: &impl Cluster, to: &impl Cluster, is_quorate: bool) -> R
         }
     };
     let mut omissions = Vec::new();
+    // After an exact import, the new cluster has the old one's users.
+    let as_source = to.with_login_of(from).await?;
+    let mut to = to;
+    let mut new = to.v2_client().await?;
+    let mut listed = nodes(&new).await;
+    if listed.as_ref().is_err_and(Error::is_unauthorized) {
+        to = &as_source;
+        new = to.v2_client().await?;
+        listed = nodes(&new).await;
+    }
+    if listed.as_ref().is_err_and(Error::is_unauthorized) && !old_nodes.is_empty() {
+        return Ok(vec![
+            "any v2 keys, because the new cluster lists its own only after a login (give --user)".to_owned(),
+        ]);
+    }
     // What the new cluster does not show counts as missing.
-    let new = to.v2_client().await?;
-    let new_nodes = nodes(&new).await.unwrap_or_default();
+    let new_nodes = listed.unwrap_or_default();
     let imports = to.quick_client().await?.send(ReplicationStatusRequest {}).await;
     let source_id = status.header.unwrap_or_default().cluster_id;
     let copied_index = imports.ok().and_then(|imports| copied_v2_index(&imports, source_id));

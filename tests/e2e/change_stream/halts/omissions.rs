@@ -1,9 +1,11 @@
 //! No cutover succeeds while the old cluster has v2 keys or users that the new one lacks.
 
-use quorate_kit::{Binary, Node, http, requires};
+use std::time::Duration;
+
+use quorate_kit::{Binary, Links, Node, http, requires};
 
 use super::Clusters;
-use crate::change_stream::{assert_has, fails, ok};
+use crate::change_stream::{Tool, assert_has, fails, ok, url};
 use crate::support::binary;
 
 #[test]
@@ -221,7 +223,8 @@ fn a_partial_import_leaves_the_v2_keys_of_quorate_behind() {
     clusters.old.put("key", "1", 0);
     clusters.old.v2("PUT", "/theirs", "value=1");
     clusters.new.v2("PUT", "/own", "value=1");
-    ok(&clusters.dir, &clusters.line("import --stop-writes --partial"));
+    let printed = ok(&clusters.dir, &clusters.line("import --stop-writes --partial"));
+    assert_has(&printed, &["--partial leaves behind v2 keys such as /theirs"]);
     assert_eq!(clusters.new.keys(0).len(), 1);
 }
 
@@ -262,5 +265,54 @@ fn a_repeated_cutover_notices_v2_keys_that_passed_the_fence() {
         ok(&clusters.dir, &clusters.line(import));
     }
     clusters.old.v2("PUT", "/late", "value=1");
-    assert_has(&clusters.fails("import --stop-writes"), &["v2 keys such as /late"]);
+    let refusal = clusters.fails("import --stop-writes");
+    assert_has(&refusal, &["has taken over, but lacks v2 keys such as /late"]);
+}
+
+#[test]
+fn the_first_cutover_notices_v2_keys_that_pass_the_fence() {
+    requires!(Etcd34);
+    std::thread::scope(|scope| {
+        for command in ["import", "import --partial", "import --replace", "standby promote"] {
+            scope.spawn(move || assert_notices_write_behind_fence(command));
+        }
+    });
+}
+
+fn assert_notices_write_behind_fence(command: &str) {
+    let clusters = Clusters::of(Binary::etcd34());
+    clusters.old.put("key", "1", 0);
+    match command {
+        "import --replace" => drop(clusters.new.put("own", "1", 0)),
+        "standby promote" => drop(clusters.follow("standby run")),
+        _ => {}
+    }
+    // The distance leaves this test over a second for its write.
+    let (_links, port) = Links::to_distant(clusters.source.config.client_port, Duration::from_millis(200));
+    let line = format!(
+        "{command} --stop-writes --from=http://127.0.0.1:{port} --endpoints={}",
+        url(&clusters.standby)
+    );
+    let mut cutover = Tool::spawn(clusters.dir.path(), &line);
+    cutover.wait_for("refuses writes now");
+    clusters.old.v2("PUT", "/late", "value=1");
+    assert_has(&cutover.ends(false), &["but lacks v2 keys such as /late"]);
+}
+
+#[test]
+fn a_cutover_reads_the_new_v2_keys_with_the_login_that_it_has_copied() {
+    requires!(Etcd34);
+    let clusters = Clusters::of(Binary::etcd34());
+    clusters.old.v2("PUT", "/a", "value=1");
+    for command in [
+        "user add root:pw",
+        "role add root",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        clusters.at_source(command);
+    }
+    for import in ["import --v2", "import --stop-writes", "import --stop-writes"] {
+        ok(&clusters.dir, &clusters.line(&format!("{import} --from-user=root:pw")));
+    }
 }
