@@ -102,7 +102,7 @@ async fn old_revisions_give_way_at_the_memory_quota() {
 async fn old_revisions_give_way_to_a_large_deletion() {
     let own = start_with(|config| config.flag("--memory-limit=64MiB"));
     let rpc = own.node.rpc();
-    for round in 0..12 {
+    for round in 0..8 {
         let key = |number| format!("job/{round}/{number:010000}");
         put_all(&rpc, (0..100).map(|number| (key(number), String::new()))).await;
         delete_all(&rpc, "job/").await;

@@ -8,6 +8,7 @@
 use crate::member::Member;
 use quorate_store::backend::{Damage, PageScrub, ValueScrub};
 use quorate_wal as wal;
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,11 +58,14 @@ impl Passes {
 
 /// Runs until the future is dropped. The log does not wait for a large store, because a follower may wait for its purge.
 pub async fn run(member: Arc<Member>) {
-    tokio::join!(scrub_store(&member), scrub_log(&member));
+    tokio::select! {
+        never = scrub_store(&member) => match never {},
+        never = scrub_log(&member) => match never {},
+    }
 }
 
 /// The store records what this finds in it, and [`super::repair`] acts on that.
-async fn scrub_store(member: &Arc<Member>) {
+async fn scrub_store(member: &Arc<Member>) -> Infallible {
     let mut passes = Passes::default();
     // Only an earlier process can have left a corrupt value in a valid page without a record of it.
     let mut has_checked_values = false;
@@ -82,7 +86,8 @@ async fn scrub_store(member: &Arc<Member>) {
     }
 }
 
-async fn scrub_log(member: &Member) {
+/// It also runs while the member starts, because the quorum may need a follower that lacks a corrupt entry.
+pub async fn scrub_log(member: &Member) -> Infallible {
     let mut passes = Passes::default();
     loop {
         let skips_cache = passes.next().await;

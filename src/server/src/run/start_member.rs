@@ -85,6 +85,7 @@ pub(super) async fn open(
     let joined = tokio::select! {
         joined = join(&member, config, frontend, was_here) => joined?,
         never = answer_while_waiting(&member, frontend, was_here) => match never {},
+        never = scrub::scrub_log(&member) => match never {},
     };
     if joined.is_continue() {
         force_new_cluster::use_up(config);
