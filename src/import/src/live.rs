@@ -38,10 +38,10 @@ const BUMP: i64 = 1_000_000_000;
 const OPS_MAX: usize = 127;
 
 /// `reason`: why the import cannot be exact.
-pub async fn run(
+pub async fn run<C: Cluster>(
     options: &Options,
-    source: &impl Cluster,
-    destination: &impl Cluster,
+    source: &C,
+    destination: &C,
     reason: &str,
     output: &mut Report,
 ) -> Result<()> {

@@ -9,7 +9,7 @@ use super::stop_signals::StopReason;
 use super::{force_new_cluster, ports, publish, reexec, require_auth};
 use crate::api::ops::node_state::State;
 use crate::integrity::quarantine::PendingCopy;
-use crate::integrity::{initial_check, repair};
+use crate::integrity::{initial_check, repair, scrub};
 use crate::member::Member;
 use anyhow::Context;
 use quorate_cluster::bootstrap::startup_status::{Stage, StartupStatus};

@@ -283,7 +283,7 @@ fn assert_notices_write_behind_fence(command: &str) {
     let clusters = Clusters::of(Binary::etcd34());
     clusters.old.put("key", "1", 0);
     match command {
-        "import --replace" => drop(clusters.new.put("own", "1", 0)),
+        "import --replace" => _ = clusters.new.put("own", "1", 0),
         "standby promote" => drop(clusters.follow("standby run")),
         _ => {}
     }
