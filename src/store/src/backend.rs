@@ -529,6 +529,19 @@ impl Backend {
         self.shared.disk.load().damage.get()
     }
 
+    pub(crate) fn set_damage_final(&self, is_final: bool) {
+        self.shared
+            .disk
+            .load()
+            .damage
+            .is_final
+            .store(is_final, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_damage_final(&self) -> bool {
+        self.shared.disk.load().damage.is_final.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn forget_damage(&self) {
         self.shared.disk.load().damage.forget();
     }

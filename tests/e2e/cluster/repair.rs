@@ -5,16 +5,20 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use quorate_kit::background::wait_for;
+use quorate_kit::rpc::Bidi;
 use quorate_kit::volume::Volume;
 use quorate_kit::wait::until;
 use quorate_kit::{Cluster, Node, http, requires};
-use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse, RangeRequest, RangeResponse};
+use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_types::proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+};
 use tonic::{Code, Status};
 
 use super::{members, others, query};
 use crate::auto::{WAIT_TIMEOUT, wait_for_log};
 use crate::mounts::{Tmpfs, fill_up};
-use crate::support::{TestDir, noise};
+use crate::support::{TestDir, WATCH, noise};
 
 /// The start reads all keys, and no value.
 const KEY: &str = "needle-in-a-haystack";
@@ -53,6 +57,29 @@ fn get(node: &Node, key: &'static str) -> Result<String, Status> {
     };
     let response: RangeResponse = query(&node.rpc(), "/etcdserverpb.KV/Range", &request)?;
     Ok(String::from_utf8(response.kvs[0].value.to_vec()).unwrap())
+}
+
+/// Watches [`KEY`] with previous values.
+fn watch(node: &Node, start_revision: i64) -> Bidi {
+    let create = WatchCreateRequest {
+        key: KEY.into(),
+        start_revision,
+        prev_kv: true,
+        ..Default::default()
+    };
+    let (rpc, request_union) = (node.rpc(), Some(RequestUnion::CreateRequest(create)));
+    wait_for(async move {
+        let mut watch = rpc.bidi(WATCH, &WatchRequest { request_union }).await.unwrap();
+        assert!(
+            watch
+                .next::<WatchResponse>(WAIT_TIMEOUT)
+                .await
+                .unwrap()
+                .unwrap()
+                .created
+        );
+        watch
+    })
 }
 
 /// The long values keep later commits away from the page of [`VALUE`].
@@ -248,7 +275,17 @@ fn a_sole_member_names_a_lost_value_and_serves_the_others() {
     assert_eq!(get(&cluster[0], "neighbour").unwrap(), "intact");
     wait_for_log(&cluster[0], &format!("the current value of \\\"{KEY}\\\""));
 
-    compact(&cluster[0], put(&cluster, 0, KEY, VALUE));
+    let mut from_start = watch(&cluster[0], 1);
+    let mut live = watch(&cluster[0], 0);
+    let revision = put(&cluster, 0, KEY, VALUE);
+    wait_for(async move {
+        let cancelled: WatchResponse = from_start.next(WAIT_TIMEOUT).await.unwrap().unwrap();
+        assert!(cancelled.compact_revision >= revision, "{cancelled:?}");
+        let delivered: WatchResponse = live.next(WAIT_TIMEOUT).await.unwrap().unwrap();
+        assert_eq!(delivered.events[0].prev_kv, None);
+    });
+
+    compact(&cluster[0], revision);
     wait_for_log(&cluster[0], "this member's store is whole again");
     wait_whole(&mut cluster[0]);
 }

@@ -125,6 +125,8 @@ async fn do_without_copy(member: &Arc<Member>) {
     }
     while member.store.needs_copy() {
         let compacted = member.store.compacted();
+        let judge = || member.store.set_damage_final(member.node.fit_peers().is_empty());
+        judge();
         if let Err(error) = examine(member).await {
             error!(
                 error = format!("{error:#}"),
@@ -133,6 +135,7 @@ async fn do_without_copy(member: &Arc<Member>) {
         }
         let report_at = Instant::now() + REPORT_INTERVAL;
         while member.store.needs_copy() && member.store.compacted() == compacted && Instant::now() < report_at {
+            judge();
             sleep(POLL_INTERVAL).await;
         }
         let (done, removed) = tokio::sync::oneshot::channel();

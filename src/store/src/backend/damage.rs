@@ -1,5 +1,7 @@
 //! What is known about corruption in one file. A file that replaces it begins without any.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use parking_lot::Mutex;
 
 /// Stored bytes that differ from those written.
@@ -23,18 +25,23 @@ impl Damage {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct KnownDamage(Mutex<Option<Damage>>);
+pub(super) struct KnownDamage {
+    worst: Mutex<Option<Damage>>,
+    /// No copy is expected, so the corrupt values are lost for good.
+    pub is_final: AtomicBool,
+}
 
 impl KnownDamage {
     pub fn get(&self) -> Option<Damage> {
-        self.0.lock().clone()
+        self.worst.lock().clone()
     }
 
     pub fn note(&self, damage: Damage) {
-        damage.add_to(&mut self.0.lock());
+        damage.add_to(&mut self.worst.lock());
     }
 
     pub fn forget(&self) {
-        *self.0.lock() = None;
+        *self.worst.lock() = None;
+        self.is_final.store(false, Ordering::Relaxed);
     }
 }

@@ -232,8 +232,10 @@ impl Store {
                     pairs.push(None);
                     continue;
                 };
-                let value = shared.value(Some(&view), &mut None, version)?;
-                pairs.push(Some(pair::key_value(Bytes::copy_from_slice(key), &version, value)));
+                pairs.push(match shared.value(Some(&view), &mut None, version) {
+                    Err(error) if self.is_lost_for_good(&error) => None,
+                    value => Some(pair::key_value(Bytes::copy_from_slice(key), &version, value?)),
+                });
             }
         }
         Ok(pairs)
@@ -243,6 +245,9 @@ impl Store {
         match error {
             Error::Refused(ApiError::Compacted) => HistoryError::Compacted {
                 at: History::compacted(self).max(1),
+            },
+            lost if self.is_lost_for_good(&lost) => HistoryError::Compacted {
+                at: self.revision().0 + 1,
             },
             other => HistoryError::Failed(other.to_string()),
         }

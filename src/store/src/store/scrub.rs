@@ -23,6 +23,16 @@ impl Store {
         self.is_stand_in() || self.damage().is_some()
     }
 
+    /// Tells whether a copy can still bring the corrupt values back. Watchers wait for it. If none can come, they take these
+    /// values as compacted, so that their clients read again.
+    pub fn set_damage_final(&self, is_final: bool) {
+        self.root.current.load().backend.set_damage_final(is_final);
+    }
+
+    pub(super) fn is_lost_for_good(&self, error: &Error) -> bool {
+        error.is_corruption() && self.root.current.load().backend.is_damage_final()
+    }
+
     /// For the caller whose scrubs have shown that the corrupt bytes are no longer in use.
     pub fn forget_damage(&self) {
         self.root.current.load().backend.forget_damage();
