@@ -275,6 +275,8 @@ fn a_sole_member_names_a_lost_value_and_serves_the_others() {
     assert_eq!(get(&cluster[0], "neighbour").unwrap(), "intact");
     wait_for_log(&cluster[0], &format!("the current value of \\\"{KEY}\\\""));
 
+    let status = crate::quoratectl::fails(&["status", &format!("--endpoints={}", cluster.endpoints())]);
+    assert!(status.contains("corrupt"), "{status}");
     let mut from_start = watch(&cluster[0], 1);
     let mut live = watch(&cluster[0], 0);
     let revision = put(&cluster, 0, KEY, VALUE);

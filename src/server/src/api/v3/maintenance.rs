@@ -25,7 +25,8 @@ pub fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Resul
     if raft.leader.is_none() {
         errors.push(Error::NoLeader.text().to_owned());
     }
-    errors.extend(crate::outage::cause(member));
+    let corruption = |_| "this member's store is corrupt: its log says what is lost".to_owned();
+    errors.extend(crate::outage::cause(member).or_else(|| member.store.damage().map(corruption)));
     errors.extend(member.node.hang().map(|hang| hang.text().to_owned()));
     let text = |alarm: &pb::AlarmMember| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name());
     errors.extend(member.store.alarms().iter().map(text));
