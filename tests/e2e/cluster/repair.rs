@@ -213,10 +213,12 @@ fn a_member_starts_with_a_corrupt_entry_that_it_has_applied_and_leads_a_follower
 #[test]
 fn a_corrupt_member_turns_clients_away_and_makes_room_for_its_copy() {
     requires!(Mounts);
-    let dir = TestDir::new();
+    // The log is elsewhere, because a purge would make room.
+    let [dir, log] = [TestDir::new(), TestDir::new()];
     let _small = Tmpfs::mount(dir.path(), 200);
     let data = dir.path().join("data");
     let options = members(3).flag_of(2, &format!("--data-dir={}", data.display()));
+    let options = options.flag_of(2, &format!("--wal-dir={}/wal", log.path().display()));
     let mut cluster = fill(options.start());
     for number in 0..24 {
         put(&cluster, 0, &format!("large/{number}"), &noise(1_000_000));

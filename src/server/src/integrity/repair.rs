@@ -104,7 +104,10 @@ pub async fn take_copy(member: &Member, pending: &PendingCopy) -> Option<Restart
 /// Whether a copy needs the space of the corrupt file, and a quorum of other members has intact data.
 fn must_make_room(member: &Member) -> bool {
     let fit = member.node.fit_peers();
-    member.node.is_quorum(|id| fit.contains(&id)) && stand_in::lacks_room(&member.data_dir)
+    // By the members table, because raft has no membership beside a stand-in.
+    let voters = Vec::from_iter(member.store.members().into_iter().filter(|listed| !listed.is_learner));
+    let intact = voters.iter().filter(|voter| fit.contains(&voter.id)).count();
+    intact > voters.len() / 2 && stand_in::lacks_room(&member.data_dir)
 }
 
 async fn discard_corrupt_file(member: &Member) {
