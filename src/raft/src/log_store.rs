@@ -274,7 +274,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read(self.bounds(&range), usize::MAX)
+        match (self.read(self.bounds(&range), usize::MAX), range.end_bound()) {
+            // In this way openraft searches for the ends of the terms at a start. It needs only the id, which the log
+            // knows even for a corrupt entry.
+            (Err(error), Bound::Included(index)) if is_unreadable(&error) && self.bounds(&range).start == *index => {
+                let id = self.id_at(*index).ok_or(error)?;
+                Ok(vec![Entry::new(id, EntryPayload::Normal(Batch::placeholder()))])
+            }
+            (read, _) => read,
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

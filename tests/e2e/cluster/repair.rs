@@ -210,6 +210,23 @@ fn a_member_starts_with_a_corrupt_entry_that_it_has_applied_and_leads_a_follower
     assert!(cluster[0].log().contains("a segment of the log is corrupt"));
 }
 
+/// At a start, raft reads some entries to find the ends of the terms.
+#[test]
+fn a_member_starts_whichever_applied_entries_are_corrupt() {
+    let mut cluster = members(1).start();
+    for term in 1..=3 {
+        for _ in 0..5 {
+            put(&cluster, 0, KEY, VALUE);
+        }
+        cluster[0].terminate();
+        if term == 3 {
+            flip(&file(&cluster[0], "wal/0000000000000001.wal"), VALUE);
+        }
+        cluster[0].restart();
+    }
+    assert_eq!(get(&cluster[0], KEY).unwrap(), VALUE);
+}
+
 #[test]
 fn a_corrupt_member_turns_clients_away_and_makes_room_for_its_copy() {
     requires!(Mounts);
