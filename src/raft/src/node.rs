@@ -238,7 +238,7 @@ pub(crate) struct Shared {
     /// The log space for the leader's appends that are not synced yet, and whether the last one found none.
     admitted_bytes: AtomicU64,
     is_log_paused: AtomicBool,
-    /// How much a stand-in may append. It can't purge its log, and must leave room for the copy of a store.
+    /// How much a stand-in may append unless the quorum needs it. It can't purge its log, and must leave room for the copy of a store.
     stand_in_log_bytes: u64,
     view: LeaderView,
     /// True while this member leads, has applied the entries of all earlier terms, and keeps the deadlines of all

@@ -156,6 +156,8 @@ fn a_member_without_a_store_votes_and_keeps_its_file() {
     cluster[0].restart();
     let revision = put(&cluster, 0, KEY, VALUE);
     assert!(get(&cluster[1], "neighbour").is_err());
+    let probes = ["/livez", "/readyz"].map(|probe| http::get(cluster[1].address(), probe).unwrap().status);
+    assert_eq!(probes, [200, 503]);
     assert!(fs::read(file(&cluster[1], "store.redb")).unwrap() == corrupt);
 
     compact(&cluster[0], revision);

@@ -54,7 +54,9 @@ impl Shared {
         }
         let wal = &self.wal;
         let can_grow = || self.proposer.log_grows() && wal.free_disk_bytes() >= needed + wal.segment_bytes();
-        let awaits_copy = self.log.appended_bytes() > self.stand_in_log_bytes && self.store.is_stand_in();
+        let awaits_copy = self.log.appended_bytes() > self.stand_in_log_bytes
+            && self.store.is_stand_in()
+            && self.has_intact_majority();
         let fits = !awaits_copy && (wal.writable_bytes() >= needed || can_grow());
         // Deletes queue behind these entries, and the quorum may need this member. So its log may have a segment of the reserve.
         if !fits && wal.free_disk_bytes() < LENT_BYTES && self.store.volume().reserved >= 2 * LENT_BYTES {

@@ -105,10 +105,13 @@ impl Node {
         self.is_quorum(|id| peers.get(&id).is_some_and(|health| !health.disk_is_full))
     }
 
-    /// The peers that report intact data, and keep up.
-    pub fn fit_peers(&self) -> BTreeSet<u64> {
-        let peers = self.shared.peers_health(AGE_MAX).into_iter();
-        peers.filter(|(_, health)| !health.unfit).map(|(id, _)| id).collect()
+    pub fn has_intact_peer(&self) -> bool {
+        !self.shared.intact_peers().is_empty()
+    }
+
+    /// Whether a majority of the voters has intact data without this member.
+    pub fn has_intact_majority(&self) -> bool {
+        self.shared.has_intact_majority()
     }
 
     pub(crate) fn record_health(&self, peer: u64, health: Health) {
@@ -117,6 +120,19 @@ impl Node {
 }
 
 impl Shared {
+    /// The peers that report intact data, and keep up.
+    fn intact_peers(&self) -> BTreeSet<u64> {
+        let peers = self.peers_health(AGE_MAX).into_iter();
+        peers.filter(|(_, health)| !health.unfit).map(|(id, _)| id).collect()
+    }
+
+    /// By the members table, because raft has no membership beside a stand-in.
+    pub(super) fn has_intact_majority(&self) -> bool {
+        let intact = self.intact_peers();
+        let voters = Vec::from_iter(self.store.members().into_iter().filter(|listed| !listed.is_learner));
+        voters.iter().filter(|voter| intact.contains(&voter.id)).count() > voters.len() / 2
+    }
+
     fn disk(&self) -> Disk {
         if self.log.stuck_for() >= HANG_TIME {
             Disk::LogHangs

@@ -103,11 +103,7 @@ pub async fn take_copy(member: &Member, pending: &PendingCopy) -> Option<Restart
 
 /// Whether a copy needs the space of the corrupt file, and a quorum of other members has intact data.
 fn must_make_room(member: &Member) -> bool {
-    let fit = member.node.fit_peers();
-    // By the members table, because raft has no membership beside a stand-in.
-    let voters = Vec::from_iter(member.store.members().into_iter().filter(|listed| !listed.is_learner));
-    let intact = voters.iter().filter(|voter| fit.contains(&voter.id)).count();
-    intact > voters.len() / 2 && stand_in::lacks_room(&member.data_dir)
+    member.node.has_intact_majority() && stand_in::lacks_room(&member.data_dir)
 }
 
 async fn discard_corrupt_file(member: &Member) {
@@ -128,7 +124,7 @@ async fn do_without_copy(member: &Arc<Member>) {
     }
     while member.store.needs_copy() {
         let compacted = member.store.compacted();
-        let judge = || member.store.set_damage_final(member.node.fit_peers().is_empty());
+        let judge = || member.store.set_damage_final(!member.node.has_intact_peer());
         judge();
         if let Err(error) = examine(member).await {
             error!(
@@ -162,7 +158,7 @@ async fn examine(member: &Arc<Member>) -> anyhow::Result<()> {
         return Ok(());
     }
     match (member.store.describe_loss(&scrub::values(member).await?), in_pages) {
-        (Some(lost), _) if !member.node.fit_peers().is_empty() => error!(
+        (Some(lost), _) if member.node.has_intact_peer() => error!(
             lost,
             "this member has lost values that a peer still has: leave those keys as they are, and check that this volume has \
              room for a copy of the store"

@@ -111,6 +111,8 @@ async fn replace_store(member: &Member, frontend: &Frontend, copy: &PendingCopy,
     });
     ask_for_time(state);
     ports.peers.ready(member.node.service(), member.handshake.clone());
+    // Otherwise the liveness probe would get no response while the copy takes, and a restart would begin it anew.
+    frontend.gate.open_for_probes();
     repair::take_copy(member, copy).await;
 }
 
