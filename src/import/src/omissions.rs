@@ -31,8 +31,10 @@ pub struct Copied {
 /// The check of one import. It is repeated, because the old cluster changes during the copy, and no fence stops etcd's v2 writes.
 pub struct Check {
     copied: Copied,
-    /// The import is only of a part, or the operator has accepted a loss.
+    /// The import is only of a part, or nothing shows what `--partial` leaves behind.
     is_waived: bool,
+    /// The [kinds](kind) of omission that `--partial` has named at the start.
+    accepted: Vec<String>,
     has_confirmed_passwords: bool,
 }
 
@@ -49,14 +51,16 @@ impl Check {
         let mut check = Self {
             copied,
             is_waived: !options.prefix.is_empty() || !options.new_prefix().is_empty() || options.v2,
+            accepted: Vec::new(),
             has_confirmed_passwords: options.partial,
         };
         if options.partial && !check.is_waived {
-            // An operator who only confirms the passwords accepts no loss of keys.
+            // An operator who gives up users, or only confirms their passwords, accepts no loss of keys.
             let omissions = list(from, to, copied).await;
+            check.is_waived = omissions.is_err();
             for omission in omissions.unwrap_or_else(|error| vec![format!("whatever is unknown ({error:#})")]) {
                 reporter.note(&format!("warning: --partial leaves behind {omission}"));
-                check.is_waived = true;
+                check.accepted.push(kind(&omission).to_owned());
             }
         } else if has_taken_over {
             check.after_cutover(from, to).await?;
@@ -91,12 +95,19 @@ impl Check {
             return Ok(String::new());
         }
         let mut omissions = list(from, to, self.copied).await?;
+        omissions.retain(|omission| !self.accepted.iter().any(|accepted| accepted == kind(omission)));
         // Last, because its only remedy would also waive the others.
         if omissions.is_empty() && !self.has_confirmed_passwords {
             omissions.extend(passwords(from, self.copied).await?);
         }
         Ok(omissions.join("; "))
     }
+}
+
+/// The words before the example or the reason, such as "v2 keys".
+fn kind(omission: &str) -> &str {
+    let end = [" such as", ","].iter().filter_map(|mark| omission.find(mark)).min();
+    &omission[..end.unwrap_or(omission.len())]
 }
 
 /// Each omission comes with its remedy.

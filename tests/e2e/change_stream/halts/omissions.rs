@@ -284,6 +284,12 @@ fn assert_notices_write_behind_fence(command: &str) {
     clusters.old.put("key", "1", 0);
     match command {
         "import --replace" => _ = clusters.new.put("own", "1", 0),
+        "import --partial" => {
+            let user = br#"{"user": "bob", "password": "pw"}"#;
+            let json = [("Content-Type", "application/json")];
+            let added = http::request(clusters.source.address(), "PUT", "/v2/auth/users/bob", &json, user);
+            assert_eq!(added.unwrap().status, 201);
+        }
         "standby promote" => drop(clusters.follow("standby run")),
         _ => {}
     }
