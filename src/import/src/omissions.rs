@@ -85,7 +85,7 @@ impl Check {
         ensure!(
             omissions.is_empty(),
             "the new cluster has taken over, but lacks {omissions}. Keep the old one running until then, and run this command \
-             again. To do without them, add --partial"
+             again. To do without them, run it with --partial"
         );
         Ok(())
     }

@@ -131,7 +131,8 @@ fn read_log(paths: &Paths, record: &Record, store: Option<&Store>) -> anyhow::Re
     let what = match &error {
         quorate_wal::Error::Corrupt { segment, offset, what } => {
             format!(
-                "{}: segment {segment} is corrupt at offset {offset}: {what}",
+                "{}: segment {segment} is corrupt at offset {offset}: {what}. Try a start before a repair, because a member \
+                 tolerates a corrupt entry that its store has applied",
                 paths.wal.display()
             )
         }

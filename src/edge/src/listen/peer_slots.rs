@@ -1,6 +1,6 @@
 //! The slots of the peer ports. No connection to another port can take one.
 //!
-//! Whoever reaches a peer port can connect to it, such as a client with a wrong URL. So a new connection never waits for
+//! Any program can connect to a peer port, such as a client with a wrong URL. So a new connection never waits for
 //! a slot. It displaces another one, and the connections of members go last.
 
 use std::cmp::Reverse;
