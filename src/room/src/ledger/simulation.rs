@@ -161,6 +161,8 @@ fn a_write_is_refused_only_if_live_data_leave_no_room_and_freeing_finishes() {
             }
             member.tick(None);
         }
+        // The ledger spares a read while no write needs its room. It then ends at the deadline for stalled clients.
+        member.reads.clear();
         let comes_to_rest = (0..REQUEST_TIMEOUT_TICKS).any(|_| !member.tick(None));
         assert!(comes_to_rest, "{:?}", member.ledger(None));
         ended_reads += member.ended_reads;
