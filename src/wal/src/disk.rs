@@ -67,6 +67,11 @@ pub trait File: fmt::Debug + Send + Sync + 'static {
     /// Shortens the file, or lengthens it with zeros. Durable after [`sync`](File::sync).
     fn set_len(&self, len: u64) -> io::Result<()>;
 
+    /// Lengthens an empty file with zeros, and takes their space on the disk. Durable after [`sync`](File::sync).
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        self.set_len(len)
+    }
+
     /// Fills `buf` from `offset`; `UnexpectedEof` if the file ends too early. Sees every earlier write, synced or not.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
 

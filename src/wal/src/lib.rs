@@ -5,7 +5,7 @@
 //!     ▲                                                   │            │
 //!     └── read: recent from memory, older from segments   │            └─► Done callbacks, in order
 //!                                                         ▼
-//!            1.wal ──► 2.wal ──► 3.wal ──► 4.wal (prepared: zero-filled, synced, named)
+//!            1.wal ──► 2.wal ──► 3.wal ──► 4.wal (prepared: allocated, synced, named)
 //!              ▲ purged: recycled                  ▲ helper thread
 //! ```
 //!
@@ -45,6 +45,7 @@ mod segment;
 mod stepper;
 mod wal;
 mod writer;
+mod zeros_ahead;
 
 pub use disk::{Disk, File, RealDisk};
 pub use entry::{Done, Entry, LogPos};

@@ -1,14 +1,13 @@
 //! Prepares segments before the writer needs them, and recycles purged ones.
 //!
-//! A segment is zero-filled or recycled before the writer gets it. So no write to it changes the file's metadata, which
-//! makes syncs cheap, and no write runs out of space. Its header, its name and its bytes are synced. A helper thread
-//! does this while the writer fills the segment before.
+//! A segment is allocated or recycled before the writer gets it, so no write to it runs out of space. Its header, its
+//! name and its length are synced. A helper thread does this while the writer fills the segment before.
 //!
 //! A purged segment is renamed, and the rename is synced, before the file is written to again. Otherwise a crash could
 //! bring the file back as part of the log, with other contents.
 //!
-//! The disk is queried for its free space before a segment is filled. If that is too little for a whole segment, a
-//! smaller one is created. With a quota the free space may be wrong, and only writing shows that the disk is full; such
+//! The disk is queried for its free space before a segment is allocated. If that is too little for a whole segment, a
+//! smaller one is created. With a quota the free space may be wrong, and only an attempt shows that the disk is full; such
 //! attempts are repeated less and less often.
 
 use std::io;
@@ -21,16 +20,10 @@ use parking_lot::{Condvar, Mutex};
 use quorate_types::Backoff;
 
 use crate::disk::{Disk, File};
-use crate::format::{HEADER, encode_header, usable};
+use crate::format::{encode_header, usable};
 use crate::segment::{self, SegmentId};
 use crate::{Error, Options};
 
-/// A new segment is filled in steps of this many bytes. Each is synced, so that the writer's syncs never wait for one
-/// huge flush.
-const FILL_BYTES: u64 = 1 << 20;
-/// Size of each write of such a step. Linux caches a write in a folio of its size, and each later append and sync walks
-/// all blocks of its folio. Writes of 1 MiB would add a fifth to the CPU time of a sync.
-const FILL_WRITE_BYTES: u64 = 32 << 10;
 /// Size of a log's first segment.
 const FIRST_BYTES: u64 = 4 << 20;
 /// A disk with less free space than this counts as full. A prepared segment must hold several batches of maximum size
@@ -48,6 +41,8 @@ pub(crate) struct PreparedSegment {
     pub id: SegmentId,
     pub bytes: u64,
     pub file: Arc<dyn File>,
+    /// Its blocks were written before. See [`crate::zeros_ahead`].
+    pub is_recycled: bool,
 }
 
 /// A purged segment kept for reuse.
@@ -228,7 +223,7 @@ impl Preparer {
         let fits = |ready: &PreparedSegment| request.is_met_by(ready.id, ready.bytes);
         if state.ready.as_ref().is_none_or(|ready| !fits(ready)) {
             state.request = Some(request);
-            // Forget an earlier failure, so that the disk is queried again. Keep it if another query means filling a
+            // Forget an earlier failure, so that the disk is queried again. Keep it if another query means allocating a
             // segment.
             let repeats = self.background
                 && matches!(
@@ -405,14 +400,14 @@ impl Preparer {
             None => {
                 let bytes = self.largest_fitting_size(request)?;
                 let from = self.dir.join(segment::UNFINISHED);
-                let file = self.fill(&from, bytes).and_then(|file| {
+                let file = self.allocate(&from, bytes).and_then(|file| {
                     prepare(&*file, &from, bytes).map_err(|e| Error::io("prepare log segment", &from, e))?;
                     Ok(file)
                 });
                 match file {
                     Ok(file) => (bytes, file),
                     Err(error) => {
-                        // The partly filled file would only keep the disk full.
+                        // The partly allocated file would only keep the disk full.
                         let _ = self.disk.remove(&from);
                         return Err(error.into());
                     }
@@ -424,6 +419,7 @@ impl Preparer {
             id: request.id,
             bytes,
             file,
+            is_recycled: spare.is_some(),
         })
     }
 
@@ -442,8 +438,8 @@ impl Preparer {
         })
     }
 
-    fn fill(&self, path: &PathBuf, bytes: u64) -> Result<Arc<dyn File>, Error> {
-        let failed = |e: io::Error| Error::io("fill new log segment", path, e);
+    fn allocate(&self, path: &PathBuf, bytes: u64) -> Result<Arc<dyn File>, Error> {
+        let failed = |e: io::Error| Error::io("allocate new log segment", path, e);
         let file = match self.disk.create(path) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 self.disk.remove(path).and_then(|()| self.disk.create(path))
@@ -451,20 +447,7 @@ impl Preparer {
             other => other,
         }
         .map_err(failed)?;
-        let zeros = vec![0; FILL_WRITE_BYTES as usize];
-        let mut at = HEADER as u64;
-        while at < bytes {
-            let end = (at + 1).next_multiple_of(FILL_WRITE_BYTES).min(bytes);
-            file.write_at(&zeros[..(end - at) as usize], at).map_err(failed)?;
-            at = end;
-            if at < bytes && !at.is_multiple_of(FILL_BYTES) {
-                continue;
-            }
-            file.sync().map_err(failed)?;
-            if self.background && self.state.lock().stop {
-                return Err(Error::Closed);
-            }
-        }
+        file.allocate(bytes).map_err(failed)?;
         Ok(file)
     }
 

@@ -132,10 +132,12 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &Options, preparer: &Prepar
     }
     disk.sync_dir(dir)
         .map_err(|e| Error::io("sync log directory", dir, e))?;
-    let ready = scan
-        .next
-        .take()
-        .map(|Segment { id, bytes, file }| PreparedSegment { id, bytes, file });
+    let ready = scan.next.take().map(|Segment { id, bytes, file }| PreparedSegment {
+        id,
+        bytes,
+        file,
+        is_recycled: false,
+    });
     preparer.adopt(spares, ready, owner.number());
     Ok(scan)
 }
@@ -169,7 +171,7 @@ fn spare_bytes(disk: &dyn Disk, path: &Path, id: SegmentId, owner: &mut Owner<'_
 }
 
 impl From<PreparedSegment> for LiveSegment {
-    fn from(PreparedSegment { id, bytes, file }: PreparedSegment) -> Self {
+    fn from(PreparedSegment { id, bytes, file, .. }: PreparedSegment) -> Self {
         Self {
             segment: Segment { id, bytes, file },
             max_index: None,

@@ -19,6 +19,7 @@ use crate::preallocate::Spare;
 use crate::queue::{Operation, QueuedOperation, Room, Shared, Stop, Task};
 use crate::scan::{LiveSegment, Scan, Segment};
 use crate::segment::Location;
+use crate::zeros_ahead::ZerosAhead;
 use crate::{Error, Options, Recovered, SLOW_SYNC};
 
 /// Why a record could not be added to the batch.
@@ -48,6 +49,7 @@ pub(crate) struct Writer {
     batch: BatchBuffer,
     /// Where the batch will be written: the end of the log on disk.
     end: Location,
+    zeros_ahead: ZerosAhead,
     /// Everything before this is durable.
     synced: Location,
     /// Bytes before `end` have been written but not synced.
@@ -83,6 +85,7 @@ impl Writer {
             live,
             batch: BatchBuffer::default(),
             end,
+            zeros_ahead: ZerosAhead::default(),
             synced,
             unsynced: false,
             session,
@@ -467,6 +470,7 @@ impl Writer {
             segment: fresh.id,
             offset: HEADER as u64,
         };
+        self.zeros_ahead = ZerosAhead::new(fresh.is_recycled);
         self.shared.add_file(fresh.id, fresh.file.clone());
         self.shared
             .preparer
@@ -517,6 +521,14 @@ impl Writer {
             self.write(sealed, self.end.offset)?;
             batch.clear();
             self.batch = batch;
+            let written = self.end.offset..self.end.offset + bytes;
+            for (zeros, offset) in self.zeros_ahead.after(written, self.current().bytes) {
+                match self.current().file.write_at(zeros, offset) {
+                    // Zeros are not worth the store's reserve, which shared blocks would need.
+                    Err(error) if error.kind() == StorageFull => break,
+                    wrote => wrote.map_err(|error| self.write_failed(zeros, offset, error))?,
+                }
+            }
         }
         let written = now();
         let segment = self.current();
@@ -547,14 +559,18 @@ impl Writer {
                 wrote => break wrote,
             }
         };
-        wrote.map_err(|e| Error::Write {
-            segment: segment.id,
-            offset,
-            bytes: bytes.len(),
-            source: Arc::new(e),
-        })?;
+        wrote.map_err(|error| self.write_failed(bytes, offset, error))?;
         self.unsynced = true;
         Ok(())
+    }
+
+    fn write_failed(&self, bytes: &[u8], offset: u64, error: std::io::Error) -> Error {
+        Error::Write {
+            segment: self.current().id,
+            offset,
+            bytes: bytes.len(),
+            source: Arc::new(error),
+        }
     }
 
     fn update_writable_bytes(&self) {
