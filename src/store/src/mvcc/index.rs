@@ -21,6 +21,9 @@ use super::version::{Record, Size, Version};
 use crate::backend::RowId;
 use crate::prefix_map::PrefixMap;
 
+/// To take the count of so many leaves takes as long as to visit a key.
+const LEAVES_PER_VISIT: usize = 4;
+
 /// The start of the next slice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resume {
@@ -161,7 +164,7 @@ impl Index {
             version: old.map_or(1, |old| old.version.saturating_add(1)),
             lease: new.lease.unwrap_or_else(|| old.map_or(0, |old| old.lease)),
         };
-        match found.map(|at| leaf.record_mut(at).push(version)) {
+        match found.map(|at| leaf.push(at, version)) {
             Some(grown) => self.bytes += grown,
             None => self.insert(key, version),
         }
@@ -212,7 +215,7 @@ impl Index {
         let leaf = self.leaf_of_mut(key);
         let found = leaf.find(key);
         let old = found.and_then(|at| leaf.record(at).newest().live());
-        match found.map(|at| leaf.record_mut(at).push(version)) {
+        match found.map(|at| leaf.push(at, version)) {
             Some(grown) => self.bytes += grown,
             None => self.insert(key, version),
         }
@@ -249,7 +252,7 @@ impl Index {
                 let Some(old) = leaf.record(at).newest().live() else {
                     continue;
                 };
-                self.bytes += leaf.record_mut(at).push(Version::tombstone(*id));
+                self.bytes += leaf.push(at, Version::tombstone(*id));
                 count_change(
                     &mut self.total,
                     &mut self.tracked,
@@ -298,6 +301,46 @@ impl Index {
             let version = leaf.record(at).upto(last).and_then(Version::live);
             version.is_none_or(|version| each(leaf.key(at), version))
         })
+    }
+
+    /// Counts the pairs that [`Index::scan_upto`] would pass on. A leaf that lies within the range and has not changed since
+    /// knows its count. So each page of a long list costs a look at each later leaf, and not at each later key.
+    pub fn count_upto(&self, range: &KeyRange, from: &Resume, last: RowId, visits: usize) -> (usize, Option<Resume>) {
+        let start = start_of(range, from);
+        let Some((first, _)) = self.leaf_of(start) else {
+            return (0, None);
+        };
+        // The leaves between the first and this one need no comparison of keys.
+        let end = match &range.end {
+            RangeEnd::Infinity => Bound::Unbounded,
+            RangeEnd::Before(end) if start < &end[..] => Bound::Included(&end[..]),
+            RangeEnd::Before(_) | RangeEnd::Single => Bound::Included(start),
+        };
+        let mut leaves = self.leaves.range::<[u8], _>((Bound::Included(first), end)).peekable();
+        let mut count = 0;
+        let mut left = visits.saturating_mul(LEAVES_PER_VISIT);
+        let mut is_first = true;
+        while let Some((_, leaf)) = leaves.next() {
+            let is_last = leaves.peek().is_none();
+            let is_inner = !std::mem::take(&mut is_first) && !is_last;
+            let cost = match leaf.live_upto(last).filter(|_| is_inner) {
+                Some(live) => {
+                    count += live;
+                    1
+                }
+                None => {
+                    let (begin, end) = span(leaf, range, from, start);
+                    let existed = |at: &usize| leaf.record(*at).upto(last).and_then(Version::live).is_some();
+                    count += (begin..end).filter(existed).count();
+                    leaf.len() * LEAVES_PER_VISIT
+                }
+            };
+            left = left.saturating_sub(cost);
+            if left == 0 && is_inner && leaf.len() > 0 {
+                return (count, Some(Resume::After(leaf.key(leaf.len() - 1).into())));
+            }
+        }
+        (count, None)
     }
 
     /// Like [`Index::scan`], but passes each key that has any version, with the size of its versions.

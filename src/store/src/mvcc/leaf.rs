@@ -3,7 +3,8 @@
 //! All keys are in one buffer, so a key costs its bytes and five more. Buffers grow in small exact steps, because with
 //! a hundred thousand leaves, doubling would waste more memory than the records use.
 
-use super::version::Record;
+use super::version::{Record, Version};
+use crate::backend::RowId;
 
 /// Limits of a leaf. They also limit how much an insert has to move.
 pub(super) const RECORDS_MAX: usize = 64;
@@ -19,6 +20,10 @@ pub(super) struct Leaf {
     /// One byte of each key's hash. To find a key takes one cache line of these; a binary search would touch six.
     tags: Vec<u8>,
     records: Vec<Record>,
+    /// The keys that exist at the newest revision.
+    live: usize,
+    /// The revision of the last change of any key here.
+    changed_at: i64,
 }
 
 impl Leaf {
@@ -38,8 +43,26 @@ impl Leaf {
         &self.records[at]
     }
 
-    pub fn record_mut(&mut self, at: usize) -> &mut Record {
-        &mut self.records[at]
+    /// Adds a version to a key. Returns by how many bytes its record has grown.
+    pub fn push(&mut self, at: usize, version: Version) -> usize {
+        self.live -= usize::from(!self.records[at].newest().is_tombstone());
+        self.note(version);
+        self.records[at].push(version)
+    }
+
+    fn note(&mut self, newest: Version) {
+        self.live += usize::from(!newest.is_tombstone());
+        self.changed_at = self.changed_at.max(newest.main);
+    }
+
+    fn count_live(&mut self) {
+        let live = self.records.iter().filter(|record| !record.newest().is_tombstone());
+        self.live = live.count();
+    }
+
+    /// How many keys existed when the row `last` was written, if the leaf has not changed since.
+    pub fn live_upto(&self, last: RowId) -> Option<usize> {
+        (RowId::last_of(self.changed_at) <= last).then_some(self.live)
     }
 
     /// The position of exactly this key.
@@ -88,6 +111,7 @@ impl Leaf {
         for end in &mut self.ends[at..] {
             *end += key.len() as u32;
         }
+        self.note(record.newest());
         self.records.insert(at, record);
     }
 
@@ -101,12 +125,16 @@ impl Leaf {
         }
         let from = if at + 1 == self.len() { at } else { self.len() / 2 };
         let start = self.start(from);
-        let right = Leaf {
+        let mut right = Leaf {
             keys: self.keys[start..].to_vec(),
             ends: self.ends[from..].iter().map(|end| end - start as u32).collect(),
             tags: self.tags[from..].to_vec(),
             records: self.records.drain(from..).collect(),
+            live: 0,
+            changed_at: self.changed_at,
         };
+        right.count_live();
+        self.live -= right.live;
         self.keys.truncate(start);
         self.ends.truncate(from);
         self.tags.truncate(from);
@@ -114,7 +142,7 @@ impl Leaf {
         Some(right)
     }
 
-    /// Keeps only the keys for whose record `keep` returns true.
+    /// Keeps only the keys for whose record `keep` returns true. It must not change their newest versions.
     pub fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut Record) -> bool) {
         let mut start = 0;
         let mut keeps = Vec::with_capacity(self.len());
@@ -145,6 +173,8 @@ impl Leaf {
             self.ends.extend(next.ends.iter().map(|end| end + base));
             self.tags.append(&mut next.tags);
             self.records.append(&mut next.records);
+            self.live += std::mem::take(&mut next.live);
+            self.changed_at = self.changed_at.max(next.changed_at);
             self.shrink();
         }
         small

@@ -232,16 +232,26 @@ impl RangeScan {
             return true;
         }
         let range = self.range.clone();
-        let from = std::mem::replace(&mut self.from, Resume::Start);
-        let next = index.scan_upto(&range, &from, self.last_row(), visits, |key, version| {
-            self.take(key, version);
-            true
-        });
-        match next {
-            Some(next) => self.from = next,
-            None => return true,
+        let last = self.last_row();
+        let mut next = Some(std::mem::replace(&mut self.from, Resume::Start));
+        if let Some(from) = next.take_if(|_| !self.only_counts()) {
+            next = index.scan_upto(&range, &from, last, visits, |key, version| {
+                self.take(key, version);
+                !self.only_counts()
+            });
         }
-        false
+        if let Some(from) = next.take_if(|_| self.only_counts()) {
+            let count;
+            (count, next) = index.count_upto(&range, &from, last, visits);
+            self.count += count as i64;
+        }
+        next.map(|next| self.from = next).is_none()
+    }
+
+    /// Whether further keys change nothing but the count.
+    fn only_counts(&self) -> bool {
+        let is_cut = self.shape.sort.is_none_or(|sort| sort.cut_first);
+        self.shape.count_only || is_cut && self.more()
     }
 
     fn take(&mut self, key: &[u8], version: Version) {
@@ -250,11 +260,9 @@ impl RangeScan {
             return;
         }
         self.admitted += 1;
-        if let Some(sort) = self.shape.sort {
-            // etcd reads one pair more than the limit, and cuts to the limit only after the sort.
-            if !sort.cut_first || self.admitted <= self.shape.limit().saturating_add(1) {
-                self.items.push(key, version);
-            }
+        if self.shape.sort.is_some() {
+            // Also the first pair beyond the limit: etcd reads that too, and cuts to the limit only after the sort.
+            self.items.push(key, version);
             return;
         }
         if self.admitted > self.shape.limit() {

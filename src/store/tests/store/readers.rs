@@ -234,10 +234,19 @@ fn the_first_look_at_a_range_is_short() {
         limit: 1,
         ..everything(0)
     };
+    assert!(
+        matches!(node.store.select(&one, ReadPace::Immediate), Ok(Selection::Done(response)) if response.count == 2500),
+        "keys that have not changed are counted without a visit"
+    );
+    let one = pb::RangeRequest {
+        revision: node.store.revision().0,
+        ..one
+    };
+    node.fill(2500, b"later");
     let Selection::Rest(rest) = node.store.select(&one, ReadPace::Immediate).unwrap() else {
         panic!("2500 keys in one slice");
     };
-    node.fill(2500, b"later");
+    node.fill(2500, b"last");
     let response = rest.finish().unwrap();
     assert_eq!((response.count, response.more), (2500, true));
     assert_eq!(response.into_kvs().unwrap()[0].value, "value");

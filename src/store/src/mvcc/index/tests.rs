@@ -31,6 +31,23 @@ fn all_at(index: &Index, range: &KeyRange, at: i64, visits: usize) -> Vec<(Vec<u
     }
 }
 
+fn count_at(index: &Index, range: &KeyRange, at: i64, visits: usize) -> usize {
+    let (count, _slices) = count_in_slices(index, range, at, visits);
+    count
+}
+
+fn count_in_slices(index: &Index, range: &KeyRange, at: i64, visits: usize) -> (usize, usize) {
+    let (mut all, mut slices) = (0, 0);
+    let mut next = Some(Resume::Start);
+    while let Some(from) = next {
+        let count;
+        (count, next) = index.count_upto(range, &from, RowId::last_of(at), visits);
+        all += count;
+        slices += 1;
+    }
+    (all, slices)
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Put(u16),
@@ -119,11 +136,13 @@ proptest! {
                 })
                 .collect();
             prop_assert_eq!(all_at(&index, &KeyRange::all(), at, visits), want.clone());
+            prop_assert_eq!(count_at(&index, &KeyRange::all(), at, visits), want.len());
             for (key, main) in &want {
                 prop_assert_eq!(index.get(key, at).map(|v| v.main), Some(*main));
             }
             let part = KeyRange::new(Bytes::from(key(200)), Bytes::from(key(500)));
             let inside: Vec<_> = want.into_iter().filter(|(key, _)| part.contains(key)).collect();
+            prop_assert_eq!(count_at(&index, &part, at, visits), inside.len());
             prop_assert_eq!(all_at(&index, &part, at, visits), inside);
         }
         let mut again = Index::default();
@@ -132,6 +151,33 @@ proptest! {
         prop_assert_eq!((again.keys(), again.live_keys()), (index.keys(), index.live_keys()));
         prop_assert_eq!(index.live_keys(), all_at(&index, &KeyRange::all(), main, 7).len());
     }
+}
+
+#[test]
+fn a_count_visits_only_the_keys_of_leaves_that_have_changed() {
+    let mut index = Index::default();
+    let scattered = (0..20_000u32).map(|nth| (nth * 7919 % 20_000) as u16);
+    for (number, main) in scattered.zip(2..) {
+        put(&mut index, &key(number), main);
+    }
+    let before = 20_001;
+    let range = |from, to| KeyRange::new(Bytes::from(key(from)), Bytes::from(key(to)));
+    let mut id = RowId {
+        main: before + 1,
+        sub: 0,
+    };
+    index.delete(&range(5_000, 5_100), &Resume::Start, &mut id, usize::MAX, |_, _, _| {});
+    put(&mut index, b"k10000+", before + 2);
+    for (at, count) in [(before, 19_000), (before + 1, 18_900), (before + 2, 18_901)] {
+        assert_eq!(count_in_slices(&index, &range(500, 19_500), at, 1000), (count, 1));
+    }
+    assert_eq!(count_at(&index, &KeyRange::all(), 1_001, 10), 1_000);
+    assert_eq!(count_at(&index, &range(900, 100), before, 10), 0);
+    let mut from = Some(Resume::Start);
+    while let Some(next) = from {
+        from = index.compact(&next, before + 2, 1000, &mut Vec::new());
+    }
+    assert_eq!(count_at(&index, &KeyRange::all(), before + 2, 10), 19_901);
 }
 
 #[test]
