@@ -140,7 +140,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Member, Idle("the log recycles its files and keeps no old ones"), "max-wals", Kind::Uint, "5", Same, "Number of log files to keep."),
     flag(Member, Idle("the database is not mapped into memory"), "memory-mlock", Kind::Bool, "false", Same, "Lock the pages of the database in memory."),
     flag(Member, Idle("the backend is not bbolt"), "backend-bbolt-freelist-type", Kind::Text, "", Same, "Type of bbolt's free list: array or map."),
-    flag(Member, Full, "backend-batch-interval", Kind::Duration, "0s", Same, "Longest time until a change is committed to the backend file, at least 100ms. Clients do not wait for this commit. 0: 1s."),
+    flag(Member, Full, "backend-batch-interval", Kind::Duration, "0s", Same, "Longest time until a change is committed to the backend file, at least 100ms. Clients do not wait for this commit. 0: 30s."),
     flag(Member, Idle("backend commits are limited by their size in bytes"), "backend-batch-limit", Kind::Int, "0", Same, "Maximum number of operations in a backend commit. 0: automatic."),
     flag(Member, Idle("the timeouts of peer connections follow --election-timeout"), "raft-read-timeout", Kind::Duration, "5s", Nowhere, "Timeout for reads on peer connections."),
     flag(Member, Idle("the timeouts of peer connections follow --election-timeout"), "raft-write-timeout", Kind::Duration, "5s", Nowhere, "Timeout for writes on peer connections."),

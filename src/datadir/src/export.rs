@@ -231,28 +231,17 @@ fn record_head(name: &[u8], value_len: usize) -> Vec<u8> {
     head
 }
 
-/// The CRC-32C of everything that is in the file, except the v2 data, the ancestry and how far the log was applied.
-/// Returns the revision, too. Blocks.
+/// A CRC-32C of keys, history, leases and users, however far the compaction has come. Returns the revision, too. Blocks.
 pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
     store.flush()?;
-    let image = store.image()?;
-    let mut hash = 0;
-    let mut pair = Vec::new();
-    image.each_version(true, |version, value| {
-        let (key, len) = schema::revision(version.main, version.sub, version.tombstone);
-        pair.clear();
-        version.encode(value, &mut pair);
-        hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &key[..len]), &pair);
-        ControlFlow::Continue(())
-    })?;
-    Ok((hash_tables(hash, &image)?, Revision(image.revision())))
+    let keys = store.hash_now(0)?;
+    Ok((hash_tables(keys.hash, &store.image()?)?, keys.revision))
 }
 
-/// A number that is equal for stores with equal keys, history, leases and users, however far their compaction is.
+/// A number that is equal for stores with equal [hashes](hash) and revisions.
 pub(crate) fn fingerprint(store: &Store) -> Result<u64, Error> {
-    let keys = store.hash_now(0)?;
-    let hash = hash_tables(keys.hash, &store.image()?)?;
-    Ok(keys.revision.0.cast_unsigned() << 32 | u64::from(hash))
+    let (hash, revision) = hash(store)?;
+    Ok(revision.0.cast_unsigned() << 32 | u64::from(hash))
 }
 
 fn hash_tables(hash: u32, image: &Image) -> Result<u32, Error> {

@@ -221,7 +221,7 @@ fn lending_reserve<T>(path: &Path, work: impl FnOnce(Options) -> anyhow::Result<
         reserve_bytes = disk.reserved();
         disk.reserve(0).context("release the reserve")?;
     }
-    let mut options = Options::default();
+    let mut options = Options::for_tools();
     options.backend.reserve_bytes = 0;
     let result = work(options);
     // Otherwise the log could take that space at the next start. The file that was dropped is freed gradually.

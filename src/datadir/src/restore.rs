@@ -36,7 +36,7 @@ use anyhow::{Context, anyhow, bail};
 use quorate_raft::snapshot::founding_membership;
 use quorate_store::backend::Applied;
 use quorate_store::backend::disk::FileLocation;
-use quorate_store::{HashKv, Received, Restorer, Store, SystemTables};
+use quorate_store::{HashKv, Received, Restorer, RowHasher, SystemTables};
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId, url};
 
@@ -203,7 +203,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     }
     let founders = founders(settings, &source.mark)?;
     let restored = create_member(&founders, destination, jumps, |file, cluster| {
-        let options = quorate_store::Options::default();
+        let options = quorate_store::Options::for_tools();
         let new = source.fill(Box::new(FileLocation::new(file)), options, cluster, FIRST_ENTRY)?;
         let filled = Filled {
             revision: new.store.revision().0,
@@ -219,15 +219,13 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
 /// The hash of all keys in a snapshot or in a database of etcd, as members compute it. `revision` 0: of the newest
 /// state.
 pub fn hash_of(file: &Path, revision: i64) -> anyhow::Result<HashKv> {
-    let mut database = Database::open(file)?;
-    let scratch = Scratch::new(&std::env::temp_dir().join(format!("quorate-hash-{}", std::process::id())))?;
-    let location = FileLocation::new(&scratch.path().join("store.redb"));
-    let (store, mut applier) = Store::open_in(Box::new(location), quorate_store::Options::default(), Box::new(()))?;
-    let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
-    database.copy(&mut restorer)?;
-    let system_tables = std::mem::take(&mut database.system_tables);
-    applier.install(finish(restorer, ClusterInit::default(), system_tables)?)?;
-    Ok(store.hash_now(revision)?)
+    let database = Database::open(file)?;
+    let mut hasher = RowHasher::new(revision, database.revision, database.compacted)?;
+    database.each_row(&mut |row| {
+        hasher.add(row);
+        Ok(())
+    })?;
+    Ok(hasher.finish())
 }
 
 /// Checks the new membership as a founding member does. `mark` goes into the id of the cluster.

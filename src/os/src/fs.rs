@@ -47,6 +47,12 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     sys::allocate(file, offset, len)
 }
 
+/// Sends the dirty pages of a range to the device, and waits for it. That makes nothing durable, but keeps a later sync
+/// short. The fallback does nothing.
+pub fn write_back(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    sys::write_back(file, offset, len)
+}
+
 /// The first offset from `offset` on that is not known to lie in a hole. `None` at the end of the file.
 pub fn next_data(file: &File, offset: u64) -> Option<u64> {
     sys::next_data(file, offset)

@@ -91,6 +91,22 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     }
 }
 
+#[allow(unsafe_code, reason = "rustix has no sync_file_range")]
+pub fn write_back(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // SAFETY: the call takes no pointer.
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), offset.cast_signed(), len.cast_signed(), flags) } == 0 {
+        return Ok(());
+    }
+    match io::Error::last_os_error() {
+        // Sandboxes may lack the call. Any other error must be reported now, because a sync would not see it again.
+        error if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => {
+            portable::write_back(file, offset, len)
+        }
+        error => Err(error),
+    }
+}
+
 pub fn next_data(file: &File, offset: u64) -> Option<u64> {
     rustix::fs::seek(file, rustix::fs::SeekFrom::Data(offset)).ok()
 }

@@ -59,6 +59,10 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     zero_range(file, offset, len)
 }
 
+pub fn write_back(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
+    Ok(())
+}
+
 pub fn next_data(file: &File, offset: u64) -> Option<u64> {
     (offset < file.metadata().ok()?.len()).then_some(offset)
 }

@@ -94,7 +94,7 @@ pub struct Plan {
     pub v2_keys: usize,
     /// The last events of the v2 API. It has no maximum, because their number is limited.
     pub v2_history: usize,
-    /// Cache of values that were recently written or read.
+    /// Cache of values that were recently written or read. An eighth of it is for what hashes know of the values.
     pub values: usize,
     /// Page cache of the store's file.
     pub pages: usize,
@@ -157,8 +157,10 @@ impl Plan {
             state,
             v2_keys: state / 3 * 2,
             v2_history: share(16, 2, u64::MAX / MIB),
-            values: cache(32, 4, 16, 1024),
-            pages: cache(256, 4, 4, 128),
+            // It grows only while clients read, and so stays small where nobody gains from it.
+            values: share(32, 2, 1024),
+            // A cache costs a multiple of its size, because each thread that has filled it keeps a part in its own heap.
+            pages: cache(256, 2, 4, 128).max(share(32, 2, 4)),
             recent_events: cache(512, 1, 1, 64),
             warm: usize::try_from(limit.bytes / 2).unwrap_or(usize::MAX),
             // redb buffers writes in half of the page cache. Changes beyond that are written early and read again

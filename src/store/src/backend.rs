@@ -6,7 +6,7 @@
 //!                                       └──► publishes the next View, frees pending rows that no View needs
 //! ```
 //!
-//! Clients wait for the log only. This file follows it in large commits, every second or once a commit is full.
+//! Clients wait for the log only. This file follows it in large commits: by size, and seldom by time.
 //! These invariants hold at every moment, power loss included:
 //! * a commit ends between two entries and contains both their effects and their applied index;
 //! * a commit contains no entry that the member's log has not synced: see [`SyncedLog`];
@@ -23,6 +23,7 @@ mod corrupt_value;
 mod damage;
 mod database;
 mod defragment;
+mod digests;
 pub mod disk;
 mod error;
 mod forecast;
@@ -66,6 +67,7 @@ pub use self::damage::Damage;
 use self::database::{CommitMetadata, Opened};
 pub(crate) use self::defragment::Adopt;
 use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};
+pub(crate) use self::digests::{Digest, Digests, NewRun, RunBuilder};
 use self::disk::{Disk, FileLocation, Location, WaitingDisk};
 pub use self::error::Error;
 pub(crate) use self::forecast::SizeForecast;
@@ -210,6 +212,7 @@ impl Backend {
         let shared = Arc::new(Shared {
             observer: options.observer.clone(),
             pending: Pending::default(),
+            digests: Digests::new(options.digest_bytes),
             disk: ArcSwap::from_pointee(disk),
             control: Mutex::new(Control {
                 applied,
@@ -387,6 +390,10 @@ impl Backend {
                 }
             }
         }
+    }
+
+    pub(crate) fn digests(&self) -> &Digests {
+        &self.shared.digests
     }
 
     /// The format of the file as of the last commit.

@@ -51,6 +51,7 @@ pub use quorate_planted::{self as planted_bugs, planted};
 pub use state::Options;
 pub use state::footprint::Footprint;
 pub use state::hash_kv::HashKv;
+pub use state::hash_rows::RowHasher;
 pub use state::receive_snapshot::{Incoming, Received};
 #[cfg(any(test, feature = "testing"))]
 pub use stepper::Stepper;

@@ -21,13 +21,14 @@
 //! * [`compare_rows`] — whether a snapshot contradicts the keys that it is to replace;
 //! * [`journal`] — the changes of tables that feeds have yet to read;
 //! * [`footprint`] — how much memory the state takes;
-//! * [`hash_kv`] — hashes of compacted revisions, to compare members by;
+//! * [`hash_kv`] — hashes of compacted revisions, to compare members by; [`hash_rows`] — the same without a store;
 //! * [`compaction_progress`] — how far the removal of compacted rows is, and who waits for it.
 
 pub(crate) mod compaction_progress;
 mod compare_rows;
 pub(crate) mod footprint;
 pub(crate) mod hash_kv;
+pub(crate) mod hash_rows;
 pub(crate) mod journal;
 pub(crate) mod load;
 pub(crate) mod new_file;
@@ -82,6 +83,21 @@ pub struct Options {
 }
 
 impl Options {
+    /// For a tool that writes or copies a whole store, which larger caches and commits would not make faster. The new
+    /// file stays in the page cache, because the tool or a member reads it next.
+    pub fn for_tools() -> Self {
+        let backend = backend::Options {
+            cache_bytes: 4 << 20,
+            commit_bytes: 2 << 20,
+            cached_bytes: u64::MAX,
+            ..backend::Options::default()
+        };
+        Self {
+            backend,
+            ..Self::default()
+        }
+    }
+
     /// Memory that the state and the running deletions may take together. It is more than `state_bytes`, so that a full
     /// member can delete.
     pub(crate) fn deletion_ceiling(&self) -> usize {
@@ -155,6 +171,7 @@ impl Shared {
     /// See [`crate::Store::resize`].
     pub fn resize(&self, options: &Options) {
         self.values.resize(options.value_cache_bytes);
+        self.backend.digests().resize(options.backend.digest_bytes);
         self.range_bytes_max.set(options.range_bytes_max);
         self.backend.limit_pending(options.backend.pending_bytes_max);
         self.v2.write().limit_history(options.v2_history_bytes);

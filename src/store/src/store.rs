@@ -404,8 +404,8 @@ impl Store {
     }
 
     /// Hashes the data at `revision`, where 0 means the newest, to compare members by. For a recently compacted
-    /// revision this returns the hash that the compaction computed. Reads the whole store, so call it where blocking
-    /// for long is allowed.
+    /// revision this returns the hash that the compaction computed. It may read the whole store, so call it where
+    /// blocking for long is allowed.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
         self.shared().hash_kv(revision)
     }

@@ -57,7 +57,7 @@ pub(super) fn fill(
     let options = quorate_store::Options {
         state_bytes: MEMORY_BYTES,
         background_compaction: false,
-        ..Default::default()
+        ..quorate_store::Options::for_tools()
     };
     let (store, applier) = Store::open(file, options, Box::new(()))?;
     let mut restorer = store.begin_restore_without_index(FIRST_ENTRY, revision, compacted)?;

@@ -52,6 +52,11 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         // A new member that replayed the whole log would fill its disk in the same way. Without the first entry, it gets a
         // snapshot of the live data. The others stay, because a snapshot would not fit on a full member that lags.
         let drops_first = purged == 0 && shared.store.is_full();
+        let is_due = long || large || short_of_space || drops_first;
+        if is_due {
+            // A quiet store would otherwise take a minute for the two commits that a purge needs.
+            shared.store.commit_soon();
+        }
         let safe = shared.store.durable().last_but_one.index;
         // A single voter has no followers that need the reserve, and on a full disk the space is needed for writes. The
         // reserve is limited in bytes too, because entries may be large, and a peer that lacks more than that is better
@@ -76,7 +81,7 @@ pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) 
         };
         let held = holds.lowest().filter(|_| !short_of_space).unwrap_or(u64::MAX);
         let upto = target.min(held);
-        if upto <= purged || !(long || large || short_of_space || drops_first) {
+        if upto <= purged || !is_due {
             continue;
         }
         match shared.purge(upto).await {

@@ -30,13 +30,13 @@ fn a_machine_of_unknown_size_counts_as_large() {
 }
 
 #[test]
-fn caches_grow_with_a_limit_but_not_with_a_shared_machine() {
+fn on_a_shared_machine_only_the_cache_that_grows_on_demand_is_large() {
     let caches_mib = |source| {
         let plan = Plan::new(Limit { bytes: 8 << 30, source });
         [plan.values, plan.pages, plan.recent_events].map(|bytes| bytes >> 20)
     };
     assert_eq!(caches_mib(Source::ControlGroup), [256, 32, 16]);
-    assert_eq!(caches_mib(Source::Machine), [16, 4, 1]);
+    assert_eq!(caches_mib(Source::Machine), [256, 4, 1]);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn the_shares_leave_room_for_the_rest() {
 #[test]
 fn a_page_cache_that_cannot_shrink_takes_from_the_state() {
     let plan = |mib: u64| Plan::new(Limit::find(Some(mib << 20)));
-    assert_eq!(plan(1024).resized(plan(64).limit).state, plan(64).state);
+    assert_eq!(plan(1024).resized(plan(128).limit).state, plan(128).state);
     assert_eq!(plan(64).resized(plan(8192).limit).state, plan(8192).state);
     assert_eq!(plan(8192).resized(plan(256).limit).state, plan(256).state - (28 << 20));
 }

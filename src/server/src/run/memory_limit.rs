@@ -80,11 +80,13 @@ pub(super) fn tell_peers(handshake: &Handshake, plan: &Plan) {
 pub(super) fn size_store(store: &mut quorate_store::Options, plan: &Plan) {
     store.backend.cache_bytes = plan.pages;
     store.backend.warm_bytes = plan.warm as u64;
+    store.backend.cached_bytes = plan.warm as u64;
+    store.backend.digest_bytes = plan.values / 8;
     store.backend.commit_bytes = plan.commit;
     store.backend.pending_bytes_max = plan.pending;
     store.state_bytes = plan.state;
     store.v2_history_bytes = plan.v2_history;
-    store.value_cache_bytes = plan.values;
+    store.value_cache_bytes = plan.values - store.backend.digest_bytes;
     store.range_bytes_max = quorate_store::Options::default().range_bytes_max.min(plan.responses);
 }
 

@@ -20,6 +20,12 @@ impl RowId {
     /// Sorts before every real row.
     pub const ZERO: RowId = RowId { main: 0, sub: 0 };
 
+    /// No row lies between this one and the result.
+    pub(crate) fn next(self) -> Self {
+        let sub = self.sub + 1;
+        Self { sub, ..self }
+    }
+
     /// Sorts after every other row of this revision.
     pub const fn last_of(main: i64) -> Self {
         Self { main, sub: u32::MAX }
@@ -154,6 +160,8 @@ pub(super) struct Cost {
     pub share: usize,
     /// The part of `share` that removals cause.
     pub removal_share: usize,
+    /// The part of `share` that new rows cause.
+    pub row_share: usize,
 }
 
 /// A byte of a record counts this much less towards a full commit than one of a row. Rows are appended, but of the
@@ -177,6 +185,7 @@ impl Change {
             added,
             share: 64 + rows + removal_share + system / RECORD_SHARE,
             removal_share,
+            row_share: rows,
         }
     }
 }

@@ -167,7 +167,7 @@ impl Committer {
         Some(if at_once {
             oldest
         } else {
-            oldest + self.options.commit_interval
+            oldest + self.options.commit_delay(control)
         })
     }
 
@@ -211,6 +211,11 @@ impl Committer {
         database::raise_format(&self.shared.disk.load_full(), &mut self.metadata)?;
         let metadata = database::commit(&self.db, self.metadata, &mut self.cutter, &batch)?;
         self.metadata = metadata;
+        let chunks = batch.iter().filter_map(|change| change.rows.as_deref());
+        self.shared.digests.add(chunks.flat_map(|chunk| &chunk.rows));
+        for change in batch.iter().filter(|change| !change.removed.is_empty()) {
+            self.shared.digests.remove(&change.removed);
+        }
         self.publish()?;
         // Before the waiters are woken, so that after a flush only open Views keep rows in memory.
         self.shared.pending.prune();
@@ -228,6 +233,7 @@ impl Committer {
             control.durable += batch.len() as u64;
             control.queued_bytes -= bytes;
             control.queued_share -= total(|cost| cost.share);
+            control.row_share -= total(|cost| cost.row_share);
             control.removal_share -= total(|cost| cost.removal_share);
             self.shared
                 .queued

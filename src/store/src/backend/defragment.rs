@@ -15,7 +15,7 @@ use redb::Database;
 use super::Options;
 use super::change::{REMOVAL_BYTES_MAX, RowId};
 use super::database::{self, CommitMetadata, CopiedRows, Opened};
-use super::disk::{DirectWriter, Disk, WaitingDisk};
+use super::disk::{BulkWriter, Disk, WaitingDisk};
 use super::error::{Context, Error};
 use super::format::{self, Format};
 use super::shared::Queued;
@@ -71,12 +71,12 @@ impl DefragmentCopy {
         options: &Options,
         check_cancelled: CheckCancelled<'_>,
     ) -> Result<Self, Error> {
-        // Written past the page cache, because the first copy is written once and not read meanwhile.
-        let direct = WaitingDisk::new(Arc::new(DirectWriter::new(disk.clone())), 0);
-        let created = database::open(direct.clone(), options.cache_bytes)?;
+        let writer = BulkWriter::new(disk.clone(), options.commit_bytes, options.cached_bytes);
+        let bulk = WaitingDisk::new(writer.clone(), 0);
+        let created = database::open(bulk.clone(), options.cache_bytes)?;
         let mut copy = Self {
             db: created.db,
-            disk: direct,
+            disk: bulk,
             copied: RowId::ZERO,
             rows: CopiedRows::default(),
             commit_bytes: options.commit_bytes,
@@ -86,6 +86,7 @@ impl DefragmentCopy {
         copy.records(image, check_cancelled)?;
         copy.rest(image, &[], Vec::new())?;
         copy.db.close().during("close a copy of the file")?;
+        writer.finish().map_err(Error::disk("write a copy of the file"))?;
         // Reopened in the way in which the store will use it. This also reads the copy back before it replaces
         // anything.
         copy.disk = WaitingDisk::new(disk, options.reserve_bytes);

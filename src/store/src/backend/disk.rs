@@ -11,11 +11,11 @@
 //! says who may use the reserve. A store with many keys also keeps free space for their tombstones, see
 //! [`Backend::keep_room_for`](super::Backend::keep_room_for). A failed sync is never retried: the error is returned and is final.
 //!
-//! While a new file is being filled, [`DirectWriter`] stands between WaitingDisk and Disk. It turns many small writes
+//! While a new file is being filled, [`BulkWriter`] stands between WaitingDisk and Disk. It turns many small writes
 //! into few large ones.
 
+mod bulk_writer;
 mod checksummed;
-mod direct_writer;
 mod file;
 mod layout;
 pub(super) mod trees;
@@ -30,8 +30,8 @@ use parking_lot::{Condvar, Mutex};
 use super::damage::KnownDamage;
 use super::{Error, Observer};
 
+pub(super) use bulk_writer::BulkWriter;
 pub(super) use checksummed::{Checksummed, check_superblock, write_format};
-pub(super) use direct_writer::DirectWriter;
 pub use file::{FileDisk, FileLocation, UnnamedLocation};
 
 /// One growing array of bytes with a reserve of space beside it.
@@ -54,6 +54,10 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     /// Like [`Disk::write`], for large data that is not read soon. It should neither fill the page cache nor delay the
     /// next sync. Offset, length and the address of the data are multiples of 4096.
     fn write_past_cache(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.write(offset, data)
+    }
+    /// Like [`Disk::write`], for large data that is read soon. It should not delay the next sync.
+    fn write_through_cache(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.write(offset, data)
     }
     /// Replaces a range by zeros. Its blocks may be given back to the disk.

@@ -101,7 +101,7 @@ pub struct MetaRow<'a> {
 
 impl<'r> MetaRow<'r> {
     /// Describes a row that is in memory.
-    pub(super) fn of(row: &'r Row) -> Self {
+    pub(crate) fn of(row: &'r Row) -> Self {
         Self {
             id: row.id,
             key: &row.key,

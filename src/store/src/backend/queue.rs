@@ -9,7 +9,24 @@ use super::committer::Committer;
 use super::shared::{Control, Queued};
 use super::{Backend, Change, Durable, Error, Options, Worker};
 
+/// Changes of the store's size show only with their commit. So removals and this much of new rows wait only for a part of
+/// the commit interval.
+const NOTICEABLE_BYTES: usize = 256 << 10;
+const INTERVAL_PARTS: u32 = 30;
+const PART_MIN: Duration = Duration::from_secs(1);
+
 impl Options {
+    /// How long the oldest queued change waits, unless the commit is full.
+    pub(super) fn commit_delay(&self, control: &Control) -> Duration {
+        if control.removal_share > 0 || control.row_share >= NOTICEABLE_BYTES {
+            (self.commit_interval / INTERVAL_PARTS)
+                .max(PART_MIN)
+                .min(self.commit_interval)
+        } else {
+            self.commit_interval
+        }
+    }
+
     /// Whether so much is queued that the commit must not wait. Half of what may be pending is enough, because the
     /// other half gathers during the commit.
     pub(super) fn fills_commit(&self, control: &Control) -> bool {
@@ -72,10 +89,13 @@ impl Backend {
         control.refusal()?;
         control.pushed += 1;
         let was_full = self.options.fills_commit(&control);
+        let delay_before = self.options.commit_delay(&control);
         control.queued_bytes += cost.bytes;
         control.queued_share += cost.share;
+        control.row_share += cost.row_share;
         control.removal_share += cost.removal_share;
-        let is_full = self.options.fills_commit(&control);
+        let is_due_earlier =
+            !was_full && (self.options.fills_commit(&control) || self.options.commit_delay(&control) < delay_before);
         self.shared.queued.fetch_add(cost.added as u64, Ordering::Relaxed);
         let first = control.oldest.is_none();
         if first {
@@ -92,9 +112,8 @@ impl Backend {
             cost,
         });
         drop(control);
-        // The committing thread sleeps until the oldest change is due. It has to be woken only for the first change and
-        // when a full commit is queued.
-        if first || (is_full && !was_full) {
+        // The committing thread sleeps until the oldest change is due.
+        if first || is_due_earlier {
             self.shared.wake();
         }
         Ok(())
@@ -183,6 +202,22 @@ impl Backend {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_changes_of_the_size_are_committed_soon() {
+        let delay_secs = |row_share, removal_share| {
+            let control = Control {
+                row_share,
+                removal_share,
+                ..Control::default()
+            };
+            Options::default().commit_delay(&control).as_secs()
+        };
+        assert_eq!(
+            [delay_secs(10_000, 0), delay_secs(300_000, 0), delay_secs(0, 64)],
+            [30, 1, 1]
+        );
+    }
 
     #[test]
     fn commits_grow_with_the_file() {

@@ -14,6 +14,7 @@ use quorate_room::volume::Volume;
 use super::applied_batches::AppliedBatches;
 use super::change::{Applied, Cost, RowId, SystemTable, SystemWrite};
 use super::defragment::{Handover, Touched};
+use super::digests::Digests;
 use super::disk::WaitingDisk;
 use super::error::Error;
 use super::observer::Observer;
@@ -51,6 +52,7 @@ impl Queued {
 pub(super) struct Shared {
     pub observer: Arc<dyn Observer>,
     pub pending: Pending,
+    pub digests: Digests,
     /// The disk below the current file.
     pub disk: ArcSwap<WaitingDisk>,
     pub control: Mutex<Control>,
@@ -83,6 +85,8 @@ pub(super) struct Control {
     pub queued_share: usize,
     /// The part of `queued_share` that removals cause.
     pub removal_share: usize,
+    /// The part of `queued_share` that new rows cause.
+    pub row_share: usize,
     /// See [`super::Options::pending_bytes_max`].
     pub pending_bytes_max: usize,
     /// Bytes in use at the last commit of this process.

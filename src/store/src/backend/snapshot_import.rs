@@ -7,9 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use redb::Database;
 
+use super::Options;
 use super::change::RowId;
 use super::database::{self, CommitMetadata, CopiedRows};
-use super::disk::{DirectWriter, Disk, WaitingDisk};
+use super::disk::{BulkWriter, Disk, WaitingDisk};
 use super::error::{Context, Error};
 use super::format::{self, Format, OWN};
 use super::snapshot_format::{self, Counts, Decoder, Header, Part, StreamRow, bad};
@@ -17,6 +18,7 @@ use super::values::{self, Form, Placement};
 
 pub(crate) struct Import {
     disk: Arc<dyn Disk>,
+    writer: Arc<BulkWriter>,
     db: Database,
     decoder: Decoder,
     /// A commit is made after this many received bytes.
@@ -41,11 +43,13 @@ pub(crate) type OnRows = Box<dyn FnMut(Vec<StreamRow>) -> Result<(), Error> + Se
 
 impl Import {
     /// Writes to `disk`, which must be empty.
-    pub fn new(disk: Arc<dyn Disk>, cache_bytes: usize, commit_bytes: usize, on_rows: OnRows) -> Result<Self, Error> {
-        let direct = Arc::new(DirectWriter::with_few_syncs(disk.clone()));
-        let opened = database::open(WaitingDisk::new(direct, 0), cache_bytes)?;
+    pub fn new(disk: Arc<dyn Disk>, options: &Options, on_rows: OnRows) -> Result<Self, Error> {
+        let commit_bytes = options.commit_bytes;
+        let writer = BulkWriter::new(disk.clone(), commit_bytes, options.cached_bytes);
+        let opened = database::open(WaitingDisk::new(writer.clone(), 0), options.cache_bytes)?;
         Ok(Self {
             disk,
+            writer,
             db: opened.db,
             decoder: Decoder::default(),
             commit_bytes,
@@ -194,7 +198,7 @@ impl Import {
         }
         self.commit(Some(header))?;
         self.db.close().during("close the file of a received snapshot")?;
-        self.disk.sync().during("sync the file of a received snapshot")?;
+        self.writer.finish().during("sync the file of a received snapshot")?;
         Ok(self.disk)
     }
 }

@@ -1,7 +1,7 @@
 //! Reads a file into the kernel's page cache, in the background.
 //!
-//! The file is cold after a reboot, and after a snapshot or a defragmentation has written it past the cache. Requests
-//! would fetch it page by page, and cloud disks limit the number of reads. Read in order, it takes a sixtieth as many.
+//! The file is cold after a reboot. Requests would fetch it page by page, and cloud disks limit the number of reads.
+//! Read in order, it takes a sixtieth as many.
 
 use std::sync::Weak;
 

@@ -82,6 +82,14 @@ pub fn put_kvs_blank(out: &mut Vec<u8>, tag: u8, key: &[u8], version: &Version) 
     start..end
 }
 
+/// What [`put_kvs`] writes before the value, and what after it.
+pub fn kvs_around_value(tag: u8, key: &[u8], version: &Version) -> (Vec<u8>, Vec<u8>) {
+    let (mut head, mut tail) = (Vec::new(), Vec::new());
+    put_kvs_head(&mut head, tag, key, version);
+    put_number(&mut tail, LEASE_TAG, version.lease);
+    (head, tail)
+}
+
 /// Writes everything before the first byte of the value.
 fn put_kvs_head(out: &mut Vec<u8>, tag: u8, key: &[u8], version: &Version) {
     out.put_u8(tag);

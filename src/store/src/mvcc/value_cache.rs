@@ -5,7 +5,7 @@
 //! write, such as most followers, does not keep values that are never read.
 //!
 //! Eviction uses the clock algorithm: first in, first out, but a value that was read since its last turn gets another
-//! one. A read only sets a flag, so readers share the lock. Superseded values may use only an eighth of the budget,
+//! one. A read only sets a flag, so readers share the lock. Superseded values may use only an eighth of the cache,
 //! because `prev_kv` in responses and events needs them within moments after the change or not at all.
 //!
 //! The crate `quick_cache` keeps more of the hot values during scans (78 % instead of 69 % hits), but each of its reads
@@ -26,6 +26,9 @@ const SHARDS: usize = 16;
 const OVERHEAD: usize = 112;
 /// The cache begins with an eighth of its budget, but at most with this.
 const INITIAL_BYTES_MAX: usize = 512 << 10;
+
+/// Superseded values get their eighth of this much even before the cache has grown to it.
+const SUPERSEDED_BUDGET_MAX: usize = 16 << 20;
 
 pub struct ValueCache {
     shards: Vec<RwLock<Shard>>,
@@ -120,10 +123,11 @@ impl ValueCache {
     /// `shared_bytes` is the size of the rest of the value's allocation.
     pub fn insert(&self, id: RowId, value: Bytes, shared_bytes: usize) {
         let cost = value.len() + shared_bytes + OVERHEAD;
-        if cost > self.shard_bytes_max.get() / 4 {
+        let mut shard = self.shard(id).write();
+        // It would evict the whole shard.
+        if cost > shard.limit.min(self.shard_bytes_max.get() / 4 * 3) {
             return;
         }
-        let mut shard = self.shard(id).write();
         shard.bytes += cost;
         let entry = Entry {
             value,
@@ -153,6 +157,13 @@ impl ValueCache {
         shard.bytes + cost <= shard.limit
     }
 
+    /// Records that a value was read from the file, and keeps it if that evicts nothing.
+    pub fn offer(&self, id: RowId, value: &Bytes) {
+        if self.missed(id, value.len()) {
+            self.insert(id, value.clone(), 0);
+        }
+    }
+
     /// Marks a version as overwritten or deleted.
     pub fn supersede(&self, id: RowId) {
         let mut guard = self.shard(id).write();
@@ -163,7 +174,8 @@ impl ValueCache {
         entry.superseded = true;
         shard.superseded_bytes += entry.cost;
         shard.superseded.push_back(id);
-        while shard.superseded_bytes > self.shard_bytes_max.get() / 8 {
+        let superseded_max = self.shard_bytes_max.get().min(SUPERSEDED_BUDGET_MAX / SHARDS) / 8;
+        while shard.superseded_bytes > superseded_max.max(shard.limit / 8) {
             let Some(id) = shard.superseded.pop_front() else { break };
             shard.remove(id);
         }

@@ -5,25 +5,27 @@
 //! after the compaction. The hashes are only in memory. After a restart they are computed again for the compactions
 //! that the log replays. In a large store only some compactions hash, see [`is_due`]. A member whose writes wait for space
 //! cancels its hashes.
+//!
+//! A hash reads only the values that the backend has no [digest](crate::backend::Digest) of. So it does not look for
+//! corruption, which is the job of the scrub.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_types::{Error as ApiError, KeyRange, Revision};
 
 use super::Shared;
-use crate::backend::RowId;
+use crate::backend::{Digest, NewRun, RowId, RunBuilder};
 use crate::error::Error;
 use crate::mvcc::SLICE_KEYS;
 use crate::mvcc::index::Resume;
 use crate::mvcc::open_reads::Pin;
-use crate::mvcc::pair;
+use crate::mvcc::range_scan::{Item, Items};
 use crate::mvcc::version::Version;
 use crate::yielding::Yielding;
 
-/// Rows that are hashed per slice, between two looks at the index.
+/// Rows that are hashed per slice, between two looks at the index, and the bytes of the values that it reads.
 const SLICE_ROWS: usize = 512;
 const SLICE_BYTES: usize = 1 << 20;
 
@@ -33,13 +35,34 @@ const KEPT: usize = 10;
 /// Up to this size, the most that etcd advises, each compaction hashes the store, as in etcd.
 const ALWAYS_BYTES: u64 = 8 << 30;
 
-/// Whether a compaction from `previous` to `revision` hashes a store of `in_use` bytes. A hash reads the whole file,
-/// which in a large store takes minutes, and Kubernetes compacts every five minutes. So such a store is
+/// Whether a compaction from `previous` to `revision` hashes a store of `in_use` bytes. A hash may read the whole
+/// file, which in a large store takes minutes, and Kubernetes compacts every five minutes. So such a store is
 /// hashed about once in as many revisions as it has KiB. That number is rounded to a power of two, so that members whose
 /// sizes differ a little choose the same compactions.
 pub(crate) fn is_due(revision: i64, previous: i64, in_use: u64) -> bool {
     let period = 1_i64 << (in_use >> 10).max(1).ilog2();
     in_use <= ALWAYS_BYTES || revision / period != previous / period
+}
+
+/// The hash of no rows: as in etcd, that of the name of their bucket.
+pub(super) fn empty() -> u32 {
+    crc32c::crc32c(b"key")
+}
+
+/// Checks the revision of a request, in which 0 means the newest.
+pub(super) fn revision_to_hash(requested: i64, newest: i64, compacted: i64) -> Result<i64, ApiError> {
+    match requested {
+        ..=0 => Ok(newest),
+        _ if requested > newest => Err(ApiError::FutureRevision),
+        _ if requested < compacted => Err(ApiError::Compacted),
+        _ => Ok(requested),
+    }
+}
+
+/// Of the versions up to `compacted`, a hash at revision `at` counts those that are current at the returned revision. If
+/// no key exists at `at`, etcd skips nothing: it hashes every version that the compaction has left.
+pub(super) fn stands_at(at: i64, compacted: i64, any_lives: bool) -> i64 {
+    if any_lives { at } else { compacted }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,21 +105,21 @@ struct Hashing {
     compacted: i64,
     /// Keeps compaction from removing rows before they are hashed.
     _pin: Pin,
-    /// No key exists at `at`. etcd then skips nothing: it hashes every version that compaction at `compacted` has left.
-    nothing_lives: bool,
+    /// See [`stands_at`].
+    stands_at: i64,
     hash: u32,
     /// The next row to hash; None at the end.
     from: Option<RowId>,
 }
 
 impl Hashing {
-    fn new(at: i64, compacted: i64, nothing_lives: bool, pin: Pin) -> Self {
+    fn new(at: i64, compacted: i64, any_lives: bool, pin: Pin) -> Self {
         Self {
             at,
             compacted,
             _pin: pin,
-            nothing_lives,
-            hash: crc32c::crc32c(b"key"),
+            stands_at: stands_at(at, compacted, any_lives),
+            hash: empty(),
             from: Some(RowId::ZERO),
         }
     }
@@ -106,8 +129,8 @@ impl Hashing {
         let Some(first) = self.from.take() else {
             return Ok(false);
         };
-        let slice = shared.slice(first, self.at)?;
-        self.hash = shared.hash_slice(self, &slice.rows)?;
+        let slice = shared.slice(first, self)?;
+        self.hash = shared.hash_slice(self, &slice)?;
         self.from = slice.next;
         Ok(self.from.is_some())
     }
@@ -122,8 +145,8 @@ impl Hashes {
             return;
         }
         let mut state = self.0.lock();
-        // `nothing_lives` is false, because the change made at `revision` itself is always there for etcd to keep.
-        state.scheduled.push_back(Hashing::new(revision, previous, false, pin));
+        // As if a key lived, because the change made at `revision` itself is always there for etcd to keep.
+        state.scheduled.push_back(Hashing::new(revision, previous, true, pin));
         if state.scheduled.len() > KEPT {
             // Drop the oldest: it would be forgotten anyway once all are computed, and until then its pin blocks
             // compaction.
@@ -145,8 +168,7 @@ impl Hashes {
 }
 
 impl Shared {
-    /// See [`crate::Store::hash_kv`]. As in etcd, the input is `key`, then each version in order of revisions: its
-    /// revision and its encoded pair.
+    /// See [`crate::Store::hash_kv`].
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
         if let Some(known) = self.hashes.get(revision) {
             return Ok(HashKv {
@@ -164,17 +186,10 @@ impl Shared {
         // Pin the compacted revision, so that no row is removed before it is hashed.
         let (newest, compacted, pin) = {
             let mvcc = self.mvcc.read();
-            let newest = self.revision();
-            if revision > newest {
-                return Err(ApiError::FutureRevision.into());
-            }
-            if revision > 0 && revision < mvcc.compacted {
-                return Err(ApiError::Compacted.into());
-            }
-            (newest, mvcc.compacted, self.reads.pin(mvcc.compacted))
+            (self.revision(), mvcc.compacted, self.reads.pin(mvcc.compacted))
         };
-        let at = if revision > 0 { revision } else { newest };
-        let mut hashing = Hashing::new(at, compacted, !self.any_lives(at), pin);
+        let at = revision_to_hash(revision, newest, compacted)?;
+        let mut hashing = Hashing::new(at, compacted, self.any_lives(at), pin);
         while hashing.step(self)? {}
         Ok(HashKv {
             hash: hashing.hash,
@@ -249,100 +264,118 @@ impl Shared {
         }
     }
 
-    fn slice(&self, first: RowId, at: i64) -> Result<Slice, Error> {
+    /// Lists the rows from `first` on. A known run of several rows that all count is listed as its first row.
+    fn slice(&self, first: RowId, hashing: &Hashing) -> Result<Slice, Error> {
         let view = self.backend.view()?;
+        let digests = self.backend.digests();
         let mut slice = Slice::default();
         let mut bytes = 0;
         let mut yielding = Yielding::default();
-        view.scan_rows(first, |row| {
-            yielding.pass(0);
-            if row.id.main > at {
-                return ControlFlow::Break(());
-            }
-            if slice.rows.len() >= SLICE_ROWS || bytes >= SLICE_BYTES {
-                slice.next = Some(row.id);
-                return ControlFlow::Break(());
-            }
-            bytes += usize::try_from(row.value_len).unwrap_or(usize::MAX);
-            slice.rows.push((Bytes::copy_from_slice(row.key), Version::of(&row)));
-            ControlFlow::Continue(())
-        })?;
+        let mut from = Some(first);
+        while let Some(first) = from.take() {
+            view.scan_rows(first, |row| {
+                yielding.pass(0);
+                if row.id.main > hashing.at {
+                    return ControlFlow::Break(());
+                }
+                if slice.digests.len() >= SLICE_ROWS || bytes >= SLICE_BYTES {
+                    slice.next = Some(row.id);
+                    return ControlFlow::Break(());
+                }
+                let all_count = |last: RowId| row.id.main > hashing.compacted && last.main <= hashing.at;
+                let run = digests.starting_at(row.id);
+                let run = run.filter(|run| run.last == row.id || all_count(run.last));
+                slice.rows.push(row.key, Version::of(&row));
+                slice.digests.push(run.map(|run| run.digest));
+                bytes += row.key.len() + run.map_or(row.value_len as usize, |_| 0);
+                from = run.filter(|run| run.last != row.id).map(|run| run.last.next());
+                from.map_or(ControlFlow::Continue(()), |_| ControlFlow::Break(()))
+            })?;
+        }
         Ok(slice)
     }
 
-    fn hash_slice(&self, hashing: &Hashing, rows: &[(Bytes, Version)]) -> Result<u32, Error> {
-        let Hashing {
-            at,
-            compacted,
-            _pin: _,
-            nothing_lives,
-            hash,
-            from: _,
-        } = *hashing;
-        let stands_at = if nothing_lives { compacted } else { at };
+    fn hash_slice(&self, hashing: &Hashing, Slice { rows, digests, .. }: &Slice) -> Result<u32, Error> {
         let (counted, view): (Vec<_>, _) = {
             let mvcc = self.mvcc.read();
-            let counts = |(key, version): &&(Bytes, Version)| {
-                if version.main > compacted {
-                    return true;
-                }
+            let counts = |(row, _): &(&Item, _)| {
                 // Skip the versions that compaction removes, whether it has removed them yet or not, so that members
                 // agree. Skip the tombstones too that it keeps for watchers.
-                !version.is_tombstone() && mvcc.index.get(key, stands_at).as_ref() == Some(version)
+                row.version.main > hashing.compacted
+                    || mvcc.index.get(rows.key(row), hashing.stands_at) == Some(row.version)
             };
-            (rows.iter().filter(counts).collect(), self.backend.view()?)
+            let all = rows.list.iter().zip(digests.iter().copied());
+            (all.filter(counts).collect(), self.backend.view()?)
         };
-        let live = counted.iter().filter(|(_, version)| !version.is_tombstone());
-        let ids: Vec<RowId> = live.map(|(_, version)| version.row()).collect();
-        let mut hasher = VersionHasher {
-            hash,
-            buffer: Vec::new(),
-            yielding: Yielding::default(),
+        let needs_value = |(row, digest): &(&Item, Option<Digest>)| digest.is_none() && !row.version.is_tombstone();
+        let unknown = counted.iter().filter(|row| needs_value(row));
+        let ids: Vec<RowId> = unknown.map(|(row, _)| row.version.row()).collect();
+        let mut hasher = Hasher {
+            shared: self,
+            compacted: hashing.compacted,
+            hash: hashing.hash,
+            builder: RunBuilder::default(),
         };
+        let mut yielding = Yielding::default();
         let mut left = counted.into_iter();
-        // Each value is hashed while it is in the processor's cache, with the tombstones before it.
+        // Each value is hashed while it is in the processor's cache, with the rows before it that need none.
         view.values(&ids, |_, value| {
-            for (key, version) in left.by_ref() {
-                hasher.add(key, version, value);
-                if !version.is_tombstone() {
+            for next @ (row, digest) in left.by_ref() {
+                hasher.add(rows.key(row), &row.version, digest, value);
+                if needs_value(&next) {
                     break;
                 }
             }
+            yielding.pass(value.len());
         })?;
-        left.for_each(|(key, version)| hasher.add(key, version, b""));
+        left.for_each(|(row, digest)| hasher.add(rows.key(row), &row.version, digest, b""));
+        hasher.cut();
         Ok(hasher.hash)
     }
 }
 
-struct VersionHasher {
+struct Hasher<'s> {
+    shared: &'s Shared,
+    compacted: i64,
+    /// Without the builder's open run.
     hash: u32,
-    buffer: Vec<u8>,
-    yielding: Yielding,
+    builder: RunBuilder,
 }
 
-impl VersionHasher {
-    /// A tombstone ignores `value`.
-    fn add(&mut self, key: &[u8], version: &Version, value: &[u8]) {
-        let buffer = &mut self.buffer;
-        buffer.clear();
-        buffer.extend_from_slice(&version.main.to_be_bytes());
-        buffer.push(b'_');
-        buffer.extend_from_slice(&i64::from(version.sub).to_be_bytes());
-        if version.is_tombstone() {
-            buffer.push(b't');
-            let nothing = Version::tombstone(RowId::ZERO);
-            pair::put_message(buffer, key, &nothing, b"");
-        } else {
-            pair::put_message(buffer, key, version, value);
+impl Hasher<'_> {
+    /// A tombstone and a row with a digest ignore `value`.
+    fn add(&mut self, key: &[u8], version: &Version, digest: Option<Digest>, value: &[u8]) {
+        match digest {
+            Some(digest) => {
+                self.cut();
+                self.hash = digest.append_to(self.hash);
+            }
+            None => {
+                let mut builder = std::mem::take(&mut self.builder);
+                builder.add(key, version, value, |new| self.take(new));
+                self.builder = builder;
+            }
         }
-        self.hash = crc32c::crc32c_append(self.hash, buffer);
-        self.yielding.pass(buffer.len());
+    }
+
+    fn cut(&mut self) {
+        self.builder.cut().into_iter().for_each(|new| self.take(new));
+    }
+
+    fn take(&mut self, new: NewRun) {
+        self.hash = new.run.digest.append_to(self.hash);
+        // Up to the compacted revision, the hash may have skipped rows within the run.
+        if new.first == new.run.last || new.first.main > self.compacted {
+            self.shared.backend.digests().keep(new);
+        }
     }
 }
 
 #[derive(Default)]
 struct Slice {
-    rows: Vec<(Bytes, Version)>,
+    rows: Items,
+    /// One for each row, if it is known.
+    digests: Vec<Option<Digest>>,
     /// The first row of the next slice.
     next: Option<RowId>,
 }

@@ -63,9 +63,12 @@ impl Incoming {
         let indexing = IndexThread::default();
         let on_rows = indexing.clone().takes(limit, room);
         // Rows take several times their size until they are indexed, and several commits are in flight.
-        let commit_bytes = backend.commit_bytes.min(limit / 128);
-        let cache_bytes = backend.cache_bytes.min(limit / 16);
-        let import = Import::new(disk, cache_bytes, commit_bytes, on_rows)?;
+        let backend = crate::backend::Options {
+            commit_bytes: backend.commit_bytes.min(limit / 128),
+            cache_bytes: backend.cache_bytes.min(limit / 16),
+            ..backend.clone()
+        };
+        let import = Import::new(disk, &backend, on_rows)?;
         Ok(Self {
             import,
             indexing,

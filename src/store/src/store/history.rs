@@ -118,14 +118,17 @@ impl Shared {
                     .map(|prev| Revision(prev.main))
             }));
         }
-        let ids: Vec<RowId> = found
-            .iter()
-            .filter(|found| found.put.is_some())
-            .map(|found| found.row)
-            .collect();
-        let mut values = Vec::with_capacity(ids.len());
-        view.values(&ids, |_, value| values.push(Bytes::copy_from_slice(value)))?;
-        let mut values = values.into_iter();
+        let puts = found.iter().filter(|found| found.put.is_some());
+        let cached: Vec<_> = puts.map(|found| (found.row, self.values.get(found.row))).collect();
+        let missing = cached.iter().filter(|(_, value)| value.is_none());
+        let ids: Vec<RowId> = missing.map(|(id, _)| *id).collect();
+        let mut read = Vec::with_capacity(ids.len());
+        // These stay out of the cache, because most are superseded.
+        view.values(&ids, |_, value| read.push(Bytes::copy_from_slice(value)))?;
+        let mut read = read.into_iter();
+        let mut values = cached
+            .into_iter()
+            .filter_map(|(_, value)| value.or_else(|| read.next()));
         let mut batches: Vec<EventBatch> = Vec::new();
         for (Found { row, key, put }, prev) in found.into_iter().zip(prevs) {
             let kind = match put {
@@ -218,7 +221,7 @@ impl History for Store {
 }
 
 impl Store {
-    /// Like [`Store::pair_at`] for many pairs, with one lock and one View per [`LOOKUPS_PER_LOCK`] pairs.
+    /// Like [`Store::pair_at`] for many previous pairs, with one lock and one View per [`LOOKUPS_PER_LOCK`] pairs.
     fn pairs(&self, wanted: &[(&[u8], Revision)]) -> Result<Vec<Option<KeyValue>>, Error> {
         let shared = self.shared();
         let mut pairs = Vec::with_capacity(wanted.len());
@@ -236,6 +239,7 @@ impl Store {
                     Err(error) if self.is_lost_for_good(&error) => None,
                     value => Some(pair::key_value(Bytes::copy_from_slice(key), &version, value?)),
                 });
+                shared.values.supersede(version.row());
             }
         }
         Ok(pairs)

@@ -131,7 +131,9 @@ impl EventsPiece {
         let mut out = Vec::with_capacity(self.len);
         for (mut event, key, prev) in events {
             if let Some(prev) = prev {
-                event.prev_kv = Some(pair::key_value(key, &prev, view.value(prev.row())?));
+                let value = shared.values.get(prev.row());
+                let value = value.map_or_else(|| view.value(prev.row()), Ok)?;
+                event.prev_kv = Some(pair::key_value(key, &prev, value));
             }
             message::encode(EVENTS_FIELD, &event, &mut out);
         }

@@ -19,7 +19,7 @@ pub struct Piece {
     pub(super) bytes: usize,
     /// The cached values. As long as `part`, or empty if the response shows no values.
     pub(super) known: Vec<Option<Bytes>>,
-    /// Rows to read from the backend, ordered by id, each with its position in `part`.
+    /// The other rows, ordered by id, each with its position in `part`.
     pub(super) missing: Vec<(RowId, usize)>,
     /// Whether values from the file may take the place of cached ones.
     pub(super) may_evict: bool,
@@ -31,7 +31,7 @@ impl Piece {
         self.bytes
     }
 
-    /// How many values have to be read from the backend to encode this piece.
+    /// How many values may have to be read from the backend to encode this piece.
     pub fn reads(&self) -> usize {
         self.missing.len()
     }
@@ -53,14 +53,52 @@ impl DetachedPiece {
 
     /// Like [`crate::RangeResult::encode`].
     pub fn encode(&self) -> Result<Bytes, Error> {
-        let reader = PieceReader {
+        self.reader().encode()
+    }
+
+    /// The same bytes in parts. The value of a single pair is a part of its own, which saves a copy of it.
+    pub fn encode_in_parts(&self) -> Result<Vec<Bytes>, Error> {
+        let reader = self.reader();
+        let ([item], [_]) = (reader.list(), &self.piece.missing[..]) else {
+            return Ok(vec![reader.encode()?]);
+        };
+        let mut value = Bytes::new();
+        reader.read(|_, read| value = read.into_bytes())?;
+        let version = self.shape.shown(item.version);
+        let (head, tail) = pair::kvs_around_value(self.shape.tag, self.items.key(item), &version);
+        Ok(vec![head.into(), value, tail.into()])
+    }
+
+    fn reader(&self) -> PieceReader<'_> {
+        PieceReader {
             piece: &self.piece,
             items: &self.items,
             shared: &self.shared,
             shape: &self.shape,
             hold: &self.hold,
-        };
-        reader.encode()
+        }
+    }
+}
+
+/// A value that a piece did not have. It is copied only where that is needed.
+pub(super) enum Value<'a> {
+    Shared(Bytes),
+    Borrowed(&'a [u8]),
+}
+
+impl Value<'_> {
+    pub fn into_bytes(self) -> Bytes {
+        match self {
+            Self::Shared(bytes) => bytes,
+            Self::Borrowed(bytes) => Bytes::copy_from_slice(bytes),
+        }
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Shared(bytes) => bytes,
+            Self::Borrowed(bytes) => bytes,
+        }
     }
 }
 
@@ -80,35 +118,46 @@ impl PieceReader<'_> {
 
     pub fn encode(&self) -> Result<Bytes, Error> {
         let mut out = Vec::with_capacity(self.piece.bytes);
+        self.encode_into(&mut out)?;
+        Ok(out.into())
+    }
+
+    pub fn encode_into(&self, out: &mut Vec<u8>) -> Result<(), Error> {
         let tag = self.shape.tag;
         let mut blanks = Vec::with_capacity(self.piece.missing.len());
         for (at, item) in self.list().iter().enumerate() {
             let key = self.items.key(item);
             let version = self.shape.shown(item.version);
             match self.piece.known.get(at) {
-                None => pair::put_kvs(&mut out, tag, key, &version, b""),
-                Some(Some(value)) => pair::put_kvs(&mut out, tag, key, &version, value),
-                Some(None) => blanks.push((at, pair::put_kvs_blank(&mut out, tag, key, &version))),
+                None => pair::put_kvs(out, tag, key, &version, b""),
+                Some(Some(value)) => pair::put_kvs(out, tag, key, &version, value),
+                Some(None) => blanks.push((at, pair::put_kvs_blank(out, tag, key, &version))),
             }
         }
         self.read(|at, value| {
             // `blanks` is sorted by position.
             if let Ok(found) = blanks.binary_search_by_key(&at, |(at, _)| *at) {
-                out[blanks[found].1.clone()].copy_from_slice(value);
+                out[blanks[found].1.clone()].copy_from_slice(value.bytes());
             }
-        })?;
-        Ok(out.into())
+        })
     }
 
-    /// Passes each value that was not cached to `take`, with the position of its pair in the piece. The value is only
-    /// borrowed, so `take` makes the only copy.
-    pub fn read(&self, mut take: impl FnMut(usize, &[u8])) -> Result<(), Error> {
+    /// Passes each value that the piece lacks to `take`, with the position of its pair in the piece.
+    pub fn read(&self, mut take: impl FnMut(usize, Value<'_>)) -> Result<(), Error> {
         let piece = self.piece;
-        if piece.missing.is_empty() {
+        let values = &self.shared.values;
+        let mut missing = Vec::new();
+        for &(id, at) in &piece.missing {
+            match values.get(id) {
+                Some(value) => take(at, Value::Shared(value)),
+                None => missing.push((id, at)),
+            }
+        }
+        if missing.is_empty() {
             return Ok(());
         }
         let list = self.list();
-        let ids: Vec<RowId> = piece.missing.iter().map(|(id, _)| *id).collect();
+        let ids: Vec<RowId> = missing.iter().map(|(id, _)| *id).collect();
         let fresh;
         let view = match self.hold {
             Hold::View(view) => view,
@@ -119,15 +168,18 @@ impl PieceReader<'_> {
         };
         let mut odd: Option<RowId> = None;
         view.values(&ids, |nth, value| {
-            let (id, at) = piece.missing[nth];
+            let (id, at) = missing[nth];
             if value.len() != list[at].version.value_len as usize {
                 odd = Some(id);
                 return;
             }
-            if self.shared.values.missed(id, value.len()) || piece.may_evict {
-                self.shared.values.insert(id, Bytes::copy_from_slice(value), 0);
+            if values.missed(id, value.len()) || piece.may_evict {
+                let value = Bytes::copy_from_slice(value);
+                values.insert(id, value.clone(), 0);
+                take(at, Value::Shared(value));
+            } else {
+                take(at, Value::Borrowed(value));
             }
-            take(at, value);
         })?;
         match odd {
             Some(id) => Err(Error::Corrupt {

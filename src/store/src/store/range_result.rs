@@ -22,6 +22,10 @@ use crate::state::Shared;
 /// would evict everything else.
 const CACHE_PAIRS_MAX: usize = 16;
 
+/// A piece does not hold a larger value, because it may wait long for its client, and the cache may drop the value
+/// meanwhile.
+const KNOWN_BYTES_MAX: u32 = 128 << 10;
+
 /// Keeps the data available that a response has yet to read.
 #[derive(Clone)]
 pub(crate) enum Hold {
@@ -126,6 +130,11 @@ impl RangeResult {
         self.reader(piece).encode()
     }
 
+    /// Like [`encode`](Self::encode), at the end of `out`.
+    pub fn encode_into(&self, piece: &Piece, out: &mut Vec<u8>) -> Result<(), Error> {
+        self.reader(piece).encode_into(out)
+    }
+
     /// Frees a piece from this result, so that another thread can encode it while the caller takes the next ones.
     pub fn detach(&self, mut piece: Piece) -> DetachedPiece {
         let items = piece.read.take().unwrap_or_else(|| {
@@ -166,7 +175,7 @@ impl RangeResult {
             })
             .collect();
         let reader = self.reader(&piece);
-        reader.read(|at, value| out[at].value = Bytes::copy_from_slice(value))?;
+        reader.read(|at, value| out[at].value = value.into_bytes())?;
         Ok(out)
     }
 
@@ -254,7 +263,9 @@ impl RangeResult {
             .enumerate()
             .map(|(at, item)| {
                 let id = item.version.row();
-                let value = values.get(id);
+                let value = (item.version.value_len <= KNOWN_BYTES_MAX)
+                    .then(|| values.get(id))
+                    .flatten();
                 if value.is_none() {
                     missing.push((id, at));
                 }

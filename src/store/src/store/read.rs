@@ -245,8 +245,9 @@ impl Shared {
             (None, Some(fresh)) => fresh,
             (None, none) => none.insert(self.backend.view()?),
         };
-        self.values.missed(version.row(), version.value_len as usize);
-        Ok(view.value(version.row())?)
+        let value = view.value(version.row())?;
+        self.values.offer(version.row(), &value);
+        Ok(value)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::reclaim::long_reads::LongRead;
 use bytes::{Bytes, BytesMut};
 use quorate_edge::rpc::{PieceFuture, PrepareFuture, Reply, ReplyBody, Revocation};
 use quorate_room::Charge;
-use quorate_store::{EventsPiece, RangeResult};
+use quorate_store::{EventsPiece, Piece, RangeResult};
 use quorate_types::Status;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,6 +42,39 @@ enum Part {
     /// The response, and how many of its bytes remain to be sent.
     Pairs(Box<RangePieces>, usize),
     Deferred(Box<DeferredPiece>),
+}
+
+/// A part that is sent in one piece with its neighbours.
+enum Short {
+    Bytes(Bytes),
+    Pairs(Box<RangePieces>, Piece),
+}
+
+impl Short {
+    fn len(&self) -> usize {
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Pairs(_, piece) => piece.encoded_len(),
+        }
+    }
+
+    fn reads_file(&self) -> bool {
+        matches!(self, Self::Pairs(_, piece) if piece.reads() > 0)
+    }
+}
+
+fn join(parts: &[Short]) -> Result<Bytes, quorate_store::Error> {
+    if let [Short::Bytes(only)] = parts {
+        return Ok(only.clone());
+    }
+    let mut joined = Vec::with_capacity(parts.iter().map(Short::len).sum());
+    for part in parts {
+        match part {
+            Short::Bytes(bytes) => joined.extend_from_slice(bytes),
+            Short::Pairs(pairs, piece) => pairs.result.encode_into(piece, &mut joined)?,
+        }
+    }
+    Ok(joined.into())
 }
 
 impl ChunkedResponse {
@@ -86,7 +119,12 @@ impl ChunkedResponse {
             self.list_as_long_read(member);
             return Ok(Reply::Body(Box::new(self)));
         }
+        let first = self.piece().await?.unwrap_or_default();
+        if self.parts.is_empty() {
+            return Ok(Reply::Message(first));
+        }
         let mut message = BytesMut::with_capacity(self.len);
+        message.extend_from_slice(&first);
         while let Some(piece) = self.piece().await? {
             message.extend_from_slice(&piece);
         }
@@ -119,7 +157,42 @@ impl ChunkedResponse {
         Ok(())
     }
 
+    /// Takes as many whole parts as fit into one piece. A transaction of 128 gets has 384 parts, and would otherwise take
+    /// as many sends, and a trip to a reader for each value.
+    fn take_short(&mut self) -> Vec<Short> {
+        let mut taken = Vec::new();
+        let mut room = SLICE_BYTES;
+        while let Some(part) = self.parts.pop_front() {
+            let short = match part {
+                Part::Bytes(bytes) if bytes.len() <= room => Ok(Short::Bytes(bytes)),
+                Part::Pairs(mut pairs, left) if left <= room => match pairs.take_rest(left) {
+                    Some(piece) => Ok(Short::Pairs(pairs, piece)),
+                    None => Err(Part::Pairs(pairs, left)),
+                },
+                part => Err(part),
+            };
+            match short {
+                Ok(short) => {
+                    room -= short.len();
+                    taken.push(short);
+                }
+                Err(part) => {
+                    self.parts.push_front(part);
+                    break;
+                }
+            }
+        }
+        taken
+    }
+
     async fn piece(&mut self) -> Result<Option<Bytes>, Status> {
+        let short = self.take_short();
+        if short.iter().any(Short::reads_file) {
+            return self.readers.start(move || join(&short)).await.map(Some);
+        }
+        if !short.is_empty() {
+            return Ok(Some(join(&short)?));
+        }
         self.split_off_large()?;
         let (mut pairs, left) = match self.parts.pop_front() {
             None => {

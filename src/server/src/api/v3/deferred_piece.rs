@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_room::{Account, Charge};
 use quorate_store::{DetachedPiece, EventsPiece};
 use quorate_types::Status;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
@@ -36,7 +37,7 @@ pub struct DeferredPiece {
 }
 
 struct Loaded {
-    bytes: Bytes,
+    parts: Vec<Bytes>,
     /// A slice was taken since the last check.
     is_used: bool,
     _memory: Charge,
@@ -76,9 +77,9 @@ impl DeferredPiece {
         }
         let memory = &readers.large_pieces;
         let charge = memory.wait(self.len).await;
-        let bytes = self.encode(readers).await?;
+        let parts = self.encode(readers).await?;
         *self.loaded.lock() = Some(Loaded {
-            bytes,
+            parts,
             is_used: true,
             _memory: charge,
         });
@@ -90,31 +91,48 @@ impl DeferredPiece {
     pub async fn next_slice(&mut self, readers: &Readers) -> Result<Bytes, Status> {
         if self.len <= SLICE_BYTES {
             self.sent = self.len;
-            return self.encode(readers).await;
+            let parts = self.encode(readers).await?;
+            return Ok(match &parts[..] {
+                [whole] => whole.clone(),
+                parts => copy_of(parts, 0..self.len),
+            });
         }
         loop {
             if let Some(loaded) = &mut *self.loaded.lock() {
                 let start = self.sent;
                 self.sent = self.len.min(start + SLICE_BYTES);
                 loaded.is_used = true;
-                return Ok(Bytes::copy_from_slice(&loaded.bytes[start..self.sent]));
+                return Ok(copy_of(&loaded.parts, start..self.sent));
             }
             self.load(readers).await?;
         }
     }
 
-    async fn encode(&self, readers: &Readers) -> Result<Bytes, Status> {
+    async fn encode(&self, readers: &Readers) -> Result<Vec<Bytes>, Status> {
         let source = self.source.clone();
         let encode = move || match &*source {
-            Source::Pairs(pairs) => pairs.encode(),
-            Source::Events(events) => events.encode(),
+            Source::Pairs(pairs) => pairs.encode_in_parts(),
+            Source::Events(events) => events.encode().map(|whole| vec![whole]),
         };
-        let bytes = match &*self.source {
+        let parts = match &*self.source {
             Source::Pairs(pairs) if pairs.piece().reads() == 0 => encode()?,
             _ => readers.start(encode).await?,
         };
-        (bytes.len() == self.len).then_some(bytes).ok_or_else(mismatched)
+        let len: usize = parts.iter().map(Bytes::len).sum();
+        (len == self.len).then_some(parts).ok_or_else(mismatched)
     }
+}
+
+/// `range` counts the bytes of all parts.
+fn copy_of(parts: &[Bytes], range: Range<usize>) -> Bytes {
+    let mut copy = Vec::with_capacity(range.len());
+    let mut start = 0;
+    for part in parts {
+        let within = |at: usize| at.saturating_sub(start).min(part.len());
+        copy.extend_from_slice(&part[within(range.start)..within(range.end)]);
+        start += part.len();
+    }
+    copy.into()
 }
 
 /// The task that holds the other reference ends only later.

@@ -121,8 +121,7 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
     })
 }
 
-/// Hashes all that this member stores. Members agree only if compaction has removed the same rows on them, so `HashKV`
-/// suits comparisons better.
+/// Like `HashKV` of the newest revision, but with leases, users and members.
 pub async fn hash(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::HashRequest, _) = decode_command(member, caller, Method::MaintenanceHash, message)?;
     let begun = Instant::now();

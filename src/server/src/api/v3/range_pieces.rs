@@ -92,6 +92,17 @@ impl RangePieces {
         Ok(large)
     }
 
+    /// Takes all `len` bytes that remain as one piece, unless some were chosen for other pieces.
+    pub fn take_rest(&mut self, len: usize) -> Option<Piece> {
+        let size = PieceSize {
+            pairs_max: usize::MAX,
+            bytes_max: len,
+            ahead_bytes_max: len,
+        };
+        let is_one = self.ahead.is_empty() && self.next_len(size) == len;
+        self.unread.take_if(|_| is_one)
+    }
+
     /// The next `kvs` fields. `size` holds for the pieces that are not chosen yet.
     pub async fn next(&mut self, readers: &Readers, size: PieceSize) -> Result<Option<Bytes>, Status> {
         let (encoding, memory) = match self.ahead.pop_front() {

@@ -1,10 +1,11 @@
-//! Collects writes until the next sync, then writes them in long runs past the page cache.
+//! Writes a new file in long runs, with few syncs.
 //!
-//! redb writes page by page. For a new file, which has no readers yet, this would put a copy of the whole file into the
-//! page cache. That takes as much memory, and the last sync would be so long that it delays all other syncs of the
-//! disk. So the pages of a commit are sorted first and written 1 MiB at a time, from buffers that are reused.
+//! redb writes page by page, syncs several times in each commit, and reuses the pages that one commit frees in the next
+//! ones. A new file has no readers yet, and a crash discards it. So its writes are collected in extents, and an extent
+//! goes to the disk only when redb has moved on. Left to the kernel, they would make the last sync so long that it
+//! delays all other syncs of the disk.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,19 +17,18 @@ use crate::yielding::Yielding;
 
 const BLOCK: usize = 4096;
 /// Blocks of one extent.
-const BLOCKS: usize = 256;
+const BLOCKS: usize = 128;
 const EXTENT: u64 = (BLOCK * BLOCKS) as u64;
-/// So many extents are held in memory. The next one causes a write without a sync.
-const EXTENTS_MAX: usize = 4;
-/// With [`DirectWriter::with_few_syncs`], this much is written between two syncs. It bounds the last sync on a file
-/// system that has no direct writes.
+/// The extents of the header, of the newest checksums, and of two places at which redb allocates.
+const EXTENTS_MIN: usize = 4;
+/// This much is written between two syncs. It bounds the last sync on a file system that keeps all writes in its cache.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
+/// [`Disk::sync`] **makes nothing durable** here. Call [`BulkWriter::finish`] at the end.
 #[derive(Debug)]
-pub(in crate::backend) struct DirectWriter {
+pub(in crate::backend) struct BulkWriter {
     disk: Arc<dyn Disk>,
-    /// A sync reaches the disk only after this many bytes were written.
-    sync_after_bytes: u64,
+    extents_max: usize,
     write_buffer: Mutex<WriteBuffer>,
 }
 
@@ -40,35 +40,45 @@ struct WriteBuffer {
     extents: BTreeMap<u64, Extent>,
     /// Buffers for reuse.
     spare: Vec<Extent>,
+    /// Extents from here on are written past the page cache.
+    cached_bytes: u64,
+    writes: u64,
     unsynced_bytes: u64,
     yielding: Yielding,
 }
 
-/// Unwritten blocks of 1 MiB of the file.
+/// The unwritten blocks of a part of the file.
 #[derive(Debug)]
 struct Extent {
     memory: Vec<u8>,
     /// Offset in `memory` at which the extent begins. It is aligned to 4096 bytes, as direct writes demand.
     begin: usize,
     held: [bool; BLOCKS],
+    /// The number of the last write to it.
+    last_write: u64,
 }
 
-impl DirectWriter {
-    pub fn new(disk: Arc<dyn Disk>) -> Self {
-        Self {
+impl BulkWriter {
+    /// The first `cached_bytes` of the file stay in the page cache.
+    pub fn new(disk: Arc<dyn Disk>, commit_bytes: usize, cached_bytes: u64) -> Arc<Self> {
+        Arc::new(Self {
             disk,
-            sync_after_bytes: 0,
-            write_buffer: Mutex::default(),
-        }
+            // The next but one commit fills the pages that a commit has freed.
+            extents_max: EXTENTS_MIN + (2 * commit_bytes / EXTENT as usize).min(2 * EXTENTS_MIN),
+            write_buffer: Mutex::new(WriteBuffer {
+                cached_bytes,
+                ..WriteBuffer::default()
+            }),
+        })
     }
 
-    /// For a file that a crash discards. [`Disk::sync`] writes everything, but **makes nothing durable**: the caller
-    /// syncs `disk` itself at the end. redb syncs several times in each commit, which takes long on a busy disk.
-    pub fn with_few_syncs(disk: Arc<dyn Disk>) -> Self {
-        Self {
-            sync_after_bytes: UNSYNCED_BYTES_MAX,
-            ..Self::new(disk)
-        }
+    /// Makes all writes durable.
+    pub fn finish(&self) -> io::Result<()> {
+        let mut write_buffer = self.write_buffer.lock();
+        write_buffer.write_out(&*self.disk)?;
+        write_buffer.spare.clear();
+        drop(write_buffer);
+        self.disk.sync()
     }
 
     fn read_held(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -87,7 +97,7 @@ impl DirectWriter {
     }
 }
 
-impl Disk for DirectWriter {
+impl Disk for BulkWriter {
     fn size(&self) -> io::Result<u64> {
         self.disk.size()
     }
@@ -125,13 +135,16 @@ impl Disk for DirectWriter {
         for (position, part) in parts(offset, data.len()) {
             let data = &data[part];
             if !write_buffer.extents.contains_key(&position.extent) {
-                if write_buffer.extents.len() == EXTENTS_MAX {
-                    write_buffer.write_out(&*self.disk)?;
+                if write_buffer.extents.len() == self.extents_max {
+                    write_buffer.write_oldest(&*self.disk)?;
                 }
                 let empty = write_buffer.spare.pop().unwrap_or_else(Extent::new);
                 write_buffer.extents.insert(position.extent, empty);
             }
+            write_buffer.writes += 1;
+            let writes = write_buffer.writes;
             if let Some(extent) = write_buffer.extents.get_mut(&position.extent) {
+                extent.last_write = writes;
                 extent.put(&*self.disk, len, position, data)?;
             }
         }
@@ -158,8 +171,7 @@ impl Disk for DirectWriter {
 
     fn sync(&self) -> io::Result<()> {
         let mut write_buffer = self.write_buffer.lock();
-        write_buffer.write_out(&*self.disk)?;
-        if write_buffer.unsynced_bytes < self.sync_after_bytes {
+        if write_buffer.unsynced_bytes < UNSYNCED_BYTES_MAX {
             return Ok(());
         }
         write_buffer.unsynced_bytes = 0;
@@ -195,28 +207,41 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Writes all held blocks. After an error the unwritten ones are still held.
     fn write_out(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        let len = self.len(disk)?;
-        while let Some(entry) = self.extents.first_entry() {
-            let begin = *entry.key() * EXTENT;
-            let extent = entry.get();
-            for run in extent.runs() {
-                let first = run.start * BLOCK;
-                let end = (run.end * BLOCK).min((len - begin) as usize);
-                // If the file ends within a block, writing the whole block would make it longer.
-                let (blocks, rest) = extent.bytes()[first..end].split_at((end - first) / BLOCK * BLOCK);
-                if !blocks.is_empty() {
-                    disk.write_past_cache(begin + first as u64, blocks)?;
-                }
-                if !rest.is_empty() {
-                    disk.write(begin + (end - rest.len()) as u64, rest)?;
-                }
-            }
-            let mut extent = entry.remove();
-            extent.held.fill(false);
-            self.spare.push(extent);
+        while let Some((&first, _)) = self.extents.first_key_value() {
+            self.write_extent(disk, first)?;
         }
+        Ok(())
+    }
+
+    fn write_oldest(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        let oldest = self.extents.iter().min_by_key(|(_, extent)| extent.last_write);
+        let oldest = oldest.map(|(number, _)| *number);
+        oldest.map_or(Ok(()), |oldest| self.write_extent(disk, oldest))
+    }
+
+    /// After an error the extent is still held.
+    fn write_extent(&mut self, disk: &dyn Disk, number: u64) -> io::Result<()> {
+        let len = self.len(disk)?;
+        let Entry::Occupied(entry) = self.extents.entry(number) else {
+            return Ok(());
+        };
+        let begin = number * EXTENT;
+        let extent = entry.get();
+        for run in extent.runs() {
+            let first = run.start * BLOCK;
+            let end = (run.end * BLOCK).min((len - begin) as usize);
+            let bytes = &extent.bytes()[first..end];
+            // If the file ends within a block, writing the whole block would make it longer.
+            if begin < self.cached_bytes || !bytes.len().is_multiple_of(BLOCK) {
+                disk.write_through_cache(begin + first as u64, bytes)?;
+            } else {
+                disk.write_past_cache(begin + first as u64, bytes)?;
+            }
+        }
+        let mut extent = entry.remove();
+        extent.held.fill(false);
+        self.spare.push(extent);
         Ok(())
     }
 }
@@ -229,6 +254,7 @@ impl Extent {
             memory,
             begin,
             held: [false; BLOCKS],
+            last_write: 0,
         }
     }
 
@@ -318,7 +344,7 @@ mod tests {
     fn what_is_read_is_what_was_written() {
         let mut rng = Rng(7);
         let disk = MemDisk::default();
-        let direct = DirectWriter::new(Arc::new(disk.clone()));
+        let writer = BulkWriter::new(Arc::new(disk.clone()), 0, 10 * EXTENT);
         let mut model = Vec::new();
         for round in 0..10_000 {
             let len = model.len() as u64;
@@ -326,25 +352,25 @@ mod tests {
                 0 => {
                     let most = [20, 40 * EXTENT / SECTOR][rng.below(2) as usize];
                     let len = rng.below(most) * SECTOR;
-                    direct.set_len(len).unwrap();
+                    writer.set_len(len).unwrap();
                     model.resize(len as usize, 0);
                 }
                 1 => {
-                    direct.sync().unwrap();
+                    writer.finish().unwrap();
                     assert!(image_of(&disk) == model, "round {round}");
                 }
                 2..20 if len > 0 => {
                     let offset = rng.below(len);
                     let mut out = vec![0; rng.below((len - offset).min(20_000) + 1) as usize];
-                    direct.read(offset, &mut out).unwrap();
+                    writer.read(offset, &mut out).unwrap();
                     assert!(out == model[offset as usize..][..out.len()], "round {round}");
                 }
                 _ if len > 0 => {
                     let offset = rng.below(len / SECTOR) * SECTOR;
                     let data = vec![rng.below(256) as u8; ((1 + rng.below(40)) * SECTOR) as usize];
-                    direct.write(offset, &data).unwrap();
+                    writer.write(offset, &data).unwrap();
                     model.resize(model.len().max(offset as usize + data.len()), 0);
-                    assert_eq!(direct.size().unwrap(), model.len() as u64);
+                    assert_eq!(writer.size().unwrap(), model.len() as u64);
                     model[offset as usize..][..data.len()].copy_from_slice(&data);
                 }
                 _ => {}
@@ -392,17 +418,18 @@ mod tests {
             }
         }
         let watched = Arc::new(Watched::default());
-        let direct = DirectWriter::new(watched.clone());
+        let writer = BulkWriter::new(watched.clone(), 0, 0);
         let block = BLOCK as u64;
-        for at in [9, 3, 1, 2, 255, 256, 257] {
-            direct.write(at * block, &[1; BLOCK]).unwrap();
+        for at in [9, 3, 1, 2, 127, 128, 129] {
+            writer.write(at * block, &[1; BLOCK]).unwrap();
         }
+        writer.sync().unwrap();
         assert!(watched.0.lock().is_empty());
-        direct.sync().unwrap();
+        writer.finish().unwrap();
         let expected = [
             (block, 3 * BLOCK),
             (9 * block, BLOCK),
-            (255 * block, BLOCK),
+            (127 * block, BLOCK),
             (EXTENT, 2 * BLOCK),
             (u64::MAX, 0),
         ];

@@ -299,6 +299,11 @@ impl Disk for FileDisk {
         self.write(offset, data)
     }
 
+    fn write_through_cache(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.write(offset, data)?;
+        quorate_os::fs::write_back(&self.file, offset, data.len() as u64)
+    }
+
     fn clear(&self, offset: u64, len: u64) -> io::Result<()> {
         // Punching a hole does not make a file longer.
         let end = offset + len;

@@ -18,6 +18,8 @@ const STEPS_MAX: usize = 4;
 /// Beside a value of this size, a step over another one would probably read a page only to skip it.
 const LONG_VALUE_BYTES: usize = 1 << 10;
 
+const RESERVED_BYTES_MAX: usize = 16 << 20;
+
 type Stored = &'static [u8];
 
 pub(in crate::backend) struct ValueTables {
@@ -115,6 +117,9 @@ impl<F: Fn(&Error)> ValueReader<'_, F> {
             let mut packed = first.value();
             if piece.bytes_after > 0 {
                 self.joined.clear();
+                // A corrupt key may claim any length.
+                self.joined
+                    .reserve(packed.len() + (piece.bytes_after as usize).min(RESERVED_BYTES_MAX));
                 self.joined.extend_from_slice(packed);
                 while piece.bytes_after > 0 {
                     let next = cursor.next().map_err(failed)?;

@@ -1,7 +1,7 @@
 //! Checks that one file replaces another safely if the power fails at any write to the new one.
 
 use quorate_store::backend::disk::Location;
-use quorate_store::testing::{ALL_CASES, MemDisk, MemLocation, Replay, Rng};
+use quorate_store::testing::{ALL_CASES, MemDisk, MemLocation, Op, Replay, Rng};
 use quorate_store::{Applier, Store};
 
 use super::workload::{StoreDump, Workload, dump, options};
@@ -46,7 +46,12 @@ impl FileSwap {
     /// Call this after the replacement. Applies more entries, so that power loss is also checked after the rename.
     pub fn go_on(&mut self, store: &Store, applier: &mut Applier, workload: &mut Workload) {
         let renamed_at = self.location.renamed_at().unwrap();
-        assert!(renamed_at > 20, "{renamed_at} writes");
+        let pages = |op: &Op| match op {
+            Op::Write(_, data) => data.len().div_ceil(4096),
+            _ => 0,
+        };
+        let pages: usize = self.incoming.trace()[..renamed_at].iter().map(pages).sum();
+        assert!(pages > 20, "only {pages} pages can be lost");
         self.promises.push((renamed_at, workload.index));
         self.states.push((workload.index, dump(store)));
         for _ in 0..3 {
