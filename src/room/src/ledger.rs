@@ -83,8 +83,15 @@ impl Ledger {
             return Some(Step::EndRead { id: read.id, cause });
         }
         let spare_memory = SPARE_MEMORY_MIN.max(self.memory_limit / 8);
-        if self.resident_bytes + spare_memory > self.memory_limit
-            && let Some(read) = self.reads.iter().find(|read| read.stalled_for >= STALL_MIN)
+        let free_memory = self.memory_limit.saturating_sub(self.resident_bytes);
+        // A snapshot transfer uses the rest up within seconds.
+        let stall_min = if free_memory < spare_memory / 2 {
+            READ_GRACE
+        } else {
+            STALL_MIN
+        };
+        if free_memory < spare_memory
+            && let Some(read) = self.reads.iter().find(|read| read.stalled_for >= stall_min)
         {
             let cause = Resource::Memory;
             return Some(Step::EndRead { id: read.id, cause });

@@ -16,6 +16,7 @@ pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (4 << 20);
 pub const STREAM_WINDOW: u32 = 4 << 20;
 pub const CONNECTION_WINDOW: u32 = 8 << 20;
 pub const FRAME_BYTES: u32 = 256 << 10;
+pub const LINK_UNSENT_BYTES: usize = 8 << 20;
 
 /// Memory reserved at once for an announced message. The rest is reserved as the message arrives.
 const AHEAD_BYTES: usize = 1 << 20;

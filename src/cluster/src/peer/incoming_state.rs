@@ -1,5 +1,6 @@
 //! The state that all incoming peer connections share, and the check of a peer's hello.
 
+use super::frames::{FRAME_BYTES, STREAM_WINDOW};
 use super::incoming_streams::IncomingStreams;
 use super::reverse_streams::Offers;
 use super::snapshot_slot::SnapshotSlot;
@@ -44,6 +45,15 @@ impl PeerPort {
 
     pub fn ready(&self, service: Service, handshake: Arc<Handshake>) {
         let _ = self.running.set((service, handshake));
+    }
+
+    /// A snapshot keeps its window full for as long as it lasts, so a small member offers a smaller one.
+    pub(super) fn stream_window(&self) -> u32 {
+        let limit = self.running.get().map(|(_, handshake)| &handshake.memory_limit_bytes);
+        match limit.map_or(0, |bytes| bytes.load(Ordering::Relaxed)) {
+            0 => STREAM_WINDOW,
+            bytes => (bytes / 64).clamp(4 * u64::from(FRAME_BYTES), STREAM_WINDOW.into()) as u32,
+        }
     }
 
     /// Returns the welcome for a peer that may open a link.

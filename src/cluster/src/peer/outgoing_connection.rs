@@ -175,7 +175,8 @@ impl Session {
                 flag.store(true, Ordering::Relaxed);
             }
         });
-        let (calls, connection, response, requests) = open_call(Box::new(io), LINK_PATH).await?;
+        let (calls, connection, response, requests) =
+            open_call(Box::new(io), LINK_PATH, frames::LINK_UNSENT_BYTES).await?;
         let mut session = Self::on(Some(connection), requests, Responses::Waiting(response), options);
         session.has_received = has_received;
         Ok((session, calls))

@@ -17,9 +17,11 @@ pub(super) const NO_RESPONSE: u64 = 0;
 pub(super) const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Opens HTTP/2 on a connection and begins a call on it. The first returned value can begin further calls.
+/// At most `unsent_bytes` of a call wait for the socket.
 pub(super) async fn open_call(
     io: Box<dyn PeerStream>,
     path: &'static str,
+    unsent_bytes: usize,
 ) -> Result<
     (
         SendRequest<Bytes>,
@@ -33,7 +35,7 @@ pub(super) async fn open_call(
         .initial_window_size(frames::STREAM_WINDOW)
         .initial_connection_window_size(frames::CONNECTION_WINDOW)
         .max_frame_size(frames::FRAME_BYTES)
-        .max_send_buffer_size(8 << 20)
+        .max_send_buffer_size(unsent_bytes)
         .enable_push(false)
         .handshake(io)
         .await?;

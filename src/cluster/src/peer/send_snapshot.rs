@@ -27,6 +27,9 @@ use tracing::info;
 /// Number of pieces that are read ahead. The store sets their size in `snapshot_export::PIECE_BYTES`.
 const READ_AHEAD: usize = 4;
 
+/// The socket's own buffer keeps the network busy.
+const UNSENT_BYTES: usize = 2 * frames::FRAME_BYTES as usize;
+
 /// Maximum bytes per second. A faster transfer would take too much disk and CPU time from writes.
 const BYTES_PER_SEC_MAX: u32 = 256 << 20;
 
@@ -80,7 +83,9 @@ impl SnapshotSender {
         };
         let (io, path) = self.dial().await.map_err(unreachable)?;
         let lost = |_| PeerError::Lost { to };
-        let (_, connection, response, mut stream) = protocol::open_call(io, SNAPSHOT_PATH).await.map_err(lost)?;
+        let (_, connection, response, mut stream) = protocol::open_call(io, SNAPSHOT_PATH, UNSENT_BYTES)
+            .await
+            .map_err(lost)?;
         // The task ends when the stream's handles are dropped or the peer closes the connection.
         let driver = tokio::spawn(async move {
             let has_timed_out = |error: h2::Error| error.get_io().is_some_and(|io| io.kind() == ErrorKind::TimedOut);

@@ -37,12 +37,12 @@ async fn serve(
     stop: Stop,
 ) -> Result<(), h2::Error> {
     let opening = h2::server::Builder::new()
-        .initial_window_size(frames::STREAM_WINDOW)
+        .initial_window_size(port.stream_window())
         .initial_connection_window_size(frames::CONNECTION_WINDOW)
         .max_frame_size(frames::FRAME_BYTES)
         .max_concurrent_streams(LINKS_MAX)
         .max_header_list_size(16 << 10)
-        .max_send_buffer_size(8 << 20)
+        .max_send_buffer_size(frames::LINK_UNSENT_BYTES)
         .handshake::<_, Bytes>(io);
     let Ok(opened) = tokio::time::timeout(IDLE_TIMEOUT, opening).await else {
         debug!("a peer did not complete the HTTP/2 handshake in time");

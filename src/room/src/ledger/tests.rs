@@ -105,9 +105,9 @@ fn a_read_ends_only_if_writes_need_its_rows() {
 
 #[test]
 fn a_process_near_its_limit_ends_a_stalled_read_and_no_long_one() {
-    let step = |resident_mib: u64| {
+    let step = |resident_mib: u64, stalled_secs| {
         let stalled = Read {
-            stalled_for: Duration::from_secs(6),
+            stalled_for: Duration::from_secs(stalled_secs),
             ..read(2, 6, 10)
         };
         let ledger = Ledger {
@@ -119,7 +119,9 @@ fn a_process_near_its_limit_ends_a_stalled_read_and_no_long_one() {
         ledger.next_step()
     };
     let cause = Resource::Memory;
-    assert_eq!([step(39), step(41)], [None, Some(Step::EndRead { id: 2, cause })]);
+    let ended = Some(Step::EndRead { id: 2, cause });
+    assert_eq!([step(39, 6), step(41, 6)], [None, ended]);
+    assert_eq!([step(51, 2), step(53, 0), step(53, 2)], [None, None, ended]);
 }
 
 #[test]
