@@ -70,6 +70,7 @@ impl Member {
             if Instant::now() >= until.min(deadline) {
                 return Err(disk_full());
             }
+            self.store.commit_soon();
             sleep(POLL_INTERVAL).await;
             match attempt().await {
                 Err(status) if status.limit() == Some(Limit::DiskFull) => {}

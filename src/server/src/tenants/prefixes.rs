@@ -135,7 +135,10 @@ impl Member {
                 Err(Obstacle::PendingWrites(id)) if turn.is_none() => {
                     turn = Some(self.tenants.prefixes.slot(id).turn.lock().await)
                 }
-                Err(Obstacle::PendingWrites(_)) => sleep(PENDING_POLL_INTERVAL).await,
+                Err(Obstacle::PendingWrites(_)) => {
+                    self.store.commit_soon();
+                    sleep(PENDING_POLL_INTERVAL).await;
+                }
             }
         }
     }
