@@ -108,7 +108,51 @@ fn each_kind_of_read_gets_uncached_values() {
     });
 }
 
-/// A defragmentation reads the old file once, and writes the new one past the page cache.
+/// The parts of such a response share pieces, except those that are too long for one.
+#[test]
+fn a_transaction_of_many_reads_gets_each_value_in_its_place() {
+    let own = restarted();
+    let rpc = own.node.rpc();
+    wait_for(async move {
+        let large = noise(700_000);
+        put_at(&rpc, "large", large.clone()).await;
+        let mut ranges = Vec::from_iter((0..100).map(|number| prefix(&key(number * 7))));
+        for (at, keys) in [
+            (10, "none"),
+            (20, "large"),
+            (30, "pods/001"),
+            (40, "pods/01"),
+            (41, "large"),
+        ] {
+            ranges.insert(at, prefix(keys));
+        }
+        let op = |range: &pb::RangeRequest| pb::RequestOp {
+            request: Some(Request::RequestRange(range.clone())),
+        };
+        let txn = pb::TxnRequest {
+            success: ranges.iter().map(op).collect(),
+            ..Default::default()
+        };
+        let all = (0..KEYS).map(|number| (key(number), value(number)));
+        let all = Vec::from_iter(all.chain([("large".to_owned(), large)]));
+        // First from the file, and then mostly from the cache.
+        for _ in 0..2 {
+            let response: TxnResponse = rpc.unary(TXN, &txn).await.unwrap();
+            assert_eq!(response.responses.len(), ranges.len());
+            for (range, op) in ranges.iter().zip(response.responses) {
+                let Some(pb::response_op::Response::ResponseRange(found)) = op.response else {
+                    panic!("no response to {range:?}");
+                };
+                let wanted = all.iter().filter(|(key, _)| key.as_bytes().starts_with(&range.key));
+                let wanted = wanted.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
+                let found = found.kvs.iter().map(|pair| (&pair.key[..], &pair.value[..]));
+                assert!(found.eq(wanted), "{range:?}");
+            }
+        }
+    });
+}
+
+/// A defragmentation reads the old file once. The new one is read too, in case the kernel has evicted it.
 #[test]
 fn a_member_warms_a_new_file_before_a_client_asks() {
     requires!(Procfs);

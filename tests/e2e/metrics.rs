@@ -252,6 +252,7 @@ async fn every_metric_moves() {
     let own = start_with(|config| {
         config
             .flag("--metrics=extensive")
+            .flag("--backend-batch-interval=1s")
             .flag("--warning-apply-duration=1ns")
             .flag("--watch-progress-notify-interval=100ms")
     });
@@ -287,7 +288,7 @@ async fn every_metric_moves() {
             .filter(|(family, samples)| before.get(*family) == Some(samples));
         same.map(|(family, _)| family.clone()).collect()
     };
-    // Wait, because the backend commits only about once a second.
+    // Wait, because the backend commits only once a second.
     let deadline = Instant::now() + WAIT_TIMEOUT;
     let moved = loop {
         let after = page(&own.node);

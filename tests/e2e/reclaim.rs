@@ -3,12 +3,14 @@
 mod soak;
 mod volumes;
 
+use std::time::Duration;
+
 use prost::Message;
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::raw::{Raw, Windows, finish, frame};
 use quorate_kit::wait::{until, until_async};
-use quorate_kit::{Cluster, Config, Rpc, tools};
+use quorate_kit::{Cluster, Config, Rpc, http, tools};
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
@@ -83,6 +85,23 @@ async fn old_revisions_give_way_at_the_quota_and_at_the_share_of_a_prefix() {
         let log = own.node.log();
         assert!(log.contains("compacted old revisions to make room") && !log.contains("NOSPACE"));
     }
+}
+
+/// Only a commit of the store shows how much a v2 write has replaced, and a quiet store seldom commits.
+#[test]
+fn v2_writes_near_the_quota_are_committed_soon() {
+    let own = start_with(|config| config.flag(SMALL_QUOTA));
+    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    let body = format!("noValueOnSuccess=true&value={}", "v".repeat(20_000));
+    let commits = || metric(&own.node, "etcd_disk_backend_commit_duration_seconds_count");
+    let before = commits();
+    for _ in 0..100 {
+        let response = http::request(own.node.address(), "PUT", "/v2/keys/a/status", &form, body.as_bytes()).unwrap();
+        assert!(response.status < 300, "{}", response.text());
+    }
+    until("a commit", Duration::from_secs(10), || {
+        (commits() > before).then_some(())
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -233,9 +233,15 @@ fn record_head(name: &[u8], value_len: usize) -> Vec<u8> {
 
 /// A CRC-32C of keys, history, leases and users, however far the compaction has come. Returns the revision, too. Blocks.
 pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
-    store.flush()?;
-    let keys = store.hash_now(0)?;
-    Ok((hash_tables(keys.hash, &store.image()?)?, keys.revision))
+    loop {
+        store.flush()?;
+        let image = store.image()?;
+        match store.hash_now(image.revision()) {
+            // A compaction has passed the image.
+            Err(Error::Refused(quorate_types::Error::Compacted)) => {}
+            keys => return Ok((hash_tables(keys?.hash, &image)?, Revision(image.revision()))),
+        }
+    }
 }
 
 /// A number that is equal for stores with equal [hashes](hash) and revisions.

@@ -85,7 +85,7 @@ pub fn zero_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
 }
 
 pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::empty(), offset, len) {
+    match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), offset, len)) {
         Err(Errno::OPNOTSUPP) => portable::allocate(file, offset, len),
         result => Ok(result?),
     }

@@ -21,6 +21,9 @@ const STALL_MIN: Duration = Duration::from_secs(5);
 /// What a process needs to take a peer's snapshot or to defragment. Each stalled response holds a few MB that no share counts.
 const SPARE_MEMORY_MIN: u64 = 24 << 20;
 
+/// So many times the queued changes must be free.
+const QUEUED_PART: u64 = 16;
+
 /// What a member has and may use, at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
@@ -40,6 +43,8 @@ pub struct Ledger {
     pub is_dispensable: bool,
     /// The file still has rows that a compaction removes.
     pub is_removing: bool,
+    /// Changes that the store has yet to commit. They count in full, even if they replace as much.
+    pub queued_bytes: u64,
     /// The oldest comes first.
     pub reads: Vec<Read>,
 }
@@ -135,6 +140,13 @@ impl Ledger {
             grown => grown.unwrap_or(0),
         };
         held > available.max(self.volume.reserve / 4)
+    }
+
+    /// Whether the store should commit ahead of its time, because the estimate of the queued changes could decide a step or a
+    /// refusal.
+    pub fn should_commit(&self) -> bool {
+        let is_blurred = |usage: &Usage| self.queued_bytes > usage.free() / QUEUED_PART;
+        self.usages.iter().any(is_blurred)
     }
 
     /// Whether the member should defragment its file.

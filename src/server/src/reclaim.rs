@@ -123,6 +123,7 @@ impl Member {
             may_compact: self.compacts_for_room() && !is_stopped,
             is_dispensable: demand.file_bytes == 0 && self.node.have_others_room(),
             is_removing,
+            queued_bytes: store.quota_used_bytes().saturating_sub(store.quota_committed_bytes()),
             reads,
         }
     }
@@ -134,7 +135,11 @@ impl Member {
 
     /// Takes one step, and returns it. `None` if there is nothing to reclaim, or the step has failed.
     pub async fn reclaim(&self, demand: Demand) -> Option<Step> {
-        let step = self.ledger(demand).next_step()?;
+        let ledger = self.ledger(demand);
+        if ledger.should_commit() {
+            self.store.commit_soon();
+        }
+        let step = ledger.next_step()?;
         match step {
             // Boxed, because a proposal may wait for room itself.
             Step::Compact { .. } => Box::pin(self.compact_for_room(demand)).await?,

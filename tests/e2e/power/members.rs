@@ -25,7 +25,7 @@ use crate::support::{COMPACT, DELETE, metric, prefix};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const SCRAP: &str = "scrap/";
-/// The backend commits, and the log is purged, about once a second.
+/// With a short log, the backend commits and the log is purged about once a second.
 const PERIOD: Duration = Duration::from_millis(1200);
 
 pub fn writes(site: &mut Site, timing: &mut Timing) -> Result<(), Violation> {

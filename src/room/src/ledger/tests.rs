@@ -125,6 +125,23 @@ fn a_process_near_its_limit_ends_a_stalled_read_and_no_long_one() {
 }
 
 #[test]
+fn queued_changes_are_committed_early_only_near_a_limit() {
+    let should_commit = |free_mb: u64, queued_bytes| {
+        let usage = Usage {
+            limit: free_mb * MB,
+            ..quota(0, 0)
+        };
+        Ledger {
+            queued_bytes,
+            ..ledger(usage)
+        }
+        .should_commit()
+    };
+    assert!(!should_commit(100, MB) && should_commit(10, MB));
+    assert!(!should_commit(0, 0) && should_commit(0, 100));
+}
+
+#[test]
 fn a_snapshot_ends_only_if_it_has_cost_more_than_is_left() {
     let is_ended = |file: u64, available: u64| {
         let snapshot = Read {

@@ -149,6 +149,9 @@ const REMOVAL_BYTES: usize = 64;
 /// Cost of a removal next to a row that stays. The commit then rewrites a 4 KiB leaf in each of the two tables.
 pub const REMOVAL_BYTES_MAX: usize = 8 << 10;
 
+/// A change of the store's size that is worth an early commit.
+pub(super) const NOTICEABLE_BYTES: usize = 256 << 10;
+
 /// The approximate cost of a change until it is durable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost {
@@ -160,8 +163,9 @@ pub(super) struct Cost {
     pub share: usize,
     /// The part of `share` that removals cause.
     pub removal_share: usize,
-    /// The part of `share` that new rows cause.
-    pub row_share: usize,
+    /// How much it surely changes the size of the store. A record may replace one of its own size, and does not count. A
+    /// deletion may free any amount, and counts as [`NOTICEABLE_BYTES`].
+    pub size_change: usize,
 }
 
 /// A byte of a record counts this much less towards a full commit than one of a row. Rows are appended, but of the
@@ -180,12 +184,13 @@ impl Change {
         let removal_bytes = self.removed.len() * REMOVAL_BYTES;
         let removal_share = removal_bytes + gaps.count() * REMOVAL_BYTES_MAX;
         let added = 64 + rows + system;
+        let frees = !self.removed.is_empty() || self.system.iter().any(|(_, _, record)| record.is_none());
         Cost {
             bytes: added + removal_bytes,
             added,
             share: 64 + rows + removal_share + system / RECORD_SHARE,
             removal_share,
-            row_share: rows,
+            size_change: rows + if frees { NOTICEABLE_BYTES } else { 0 },
         }
     }
 }

@@ -175,7 +175,7 @@ impl Committer {
     /// that wait for the log.
     fn take(&self, control: &mut Control) -> Vec<Queued> {
         let factor = if self.was_slow { SLOW_COMMIT_FACTOR } else { 1 };
-        let share_max = self.options.full_commit(control).saturating_mul(factor);
+        let share_max = self.options.enlarged_commit(control, factor);
         let written_max = self.shared.volume().commit_bytes_max();
         let mut share = 0;
         let mut written = 0;
@@ -233,7 +233,7 @@ impl Committer {
             control.durable += batch.len() as u64;
             control.queued_bytes -= bytes;
             control.queued_share -= total(|cost| cost.share);
-            control.row_share -= total(|cost| cost.row_share);
+            control.size_change -= total(|cost| cost.size_change);
             control.removal_share -= total(|cost| cost.removal_share);
             self.shared
                 .queued

@@ -5,20 +5,24 @@ use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
 
+use super::change::NOTICEABLE_BYTES;
 use super::committer::Committer;
 use super::shared::{Control, Queued};
 use super::{Backend, Change, Durable, Error, Options, Worker};
 
-/// Changes of the store's size show only with their commit. So removals and this much of new rows wait only for a part of
-/// the commit interval.
-const NOTICEABLE_BYTES: usize = 256 << 10;
+/// A change of the store's size shows only with its commit. So a noticeable one waits only for a part of the interval.
 const INTERVAL_PARTS: u32 = 30;
 const PART_MIN: Duration = Duration::from_secs(1);
+
+/// Commits are small so that their syncs delay those of the log only briefly. Entries of this size take long anyway, so they
+/// get larger commits, which need fewer operations of the device.
+const BULK_BYTES: usize = 256 << 10;
+const BULK_FACTOR: usize = 4;
 
 impl Options {
     /// How long the oldest queued change waits, unless the commit is full.
     pub(super) fn commit_delay(&self, control: &Control) -> Duration {
-        if control.removal_share > 0 || control.row_share >= NOTICEABLE_BYTES {
+        if control.size_change >= NOTICEABLE_BYTES {
             (self.commit_interval / INTERVAL_PARTS)
                 .max(PART_MIN)
                 .min(self.commit_interval)
@@ -35,8 +39,17 @@ impl Options {
 
     /// The size of a full commit. Each commit writes redb's allocator state, a quarter of a MiB for each 4 GiB of the
     /// file. So commits grow with the file, or each write would cost more the larger the store is.
-    pub(super) fn full_commit(&self, control: &Control) -> usize {
-        self.commit_bytes.saturating_mul((control.in_use >> 32).max(1) as usize)
+    fn full_commit(&self, control: &Control) -> usize {
+        self.enlarged_commit(control, 1)
+    }
+
+    /// The size of a commit that may be `factor` times as large as usual.
+    pub(super) fn enlarged_commit(&self, control: &Control, factor: usize) -> usize {
+        let changes = (control.pushed - control.durable).max(1) as usize;
+        let is_bulk = (control.queued_share - control.removal_share) / changes >= BULK_BYTES;
+        let factor = factor * (control.in_use >> 32).max(1) as usize;
+        self.commit_bytes
+            .saturating_mul(if is_bulk { factor.max(BULK_FACTOR) } else { factor })
     }
 }
 
@@ -92,7 +105,7 @@ impl Backend {
         let delay_before = self.options.commit_delay(&control);
         control.queued_bytes += cost.bytes;
         control.queued_share += cost.share;
-        control.row_share += cost.row_share;
+        control.size_change += cost.size_change;
         control.removal_share += cost.removal_share;
         let is_due_earlier =
             !was_full && (self.options.fills_commit(&control) || self.options.commit_delay(&control) < delay_before);
@@ -202,25 +215,31 @@ impl Backend {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::{RowId, SystemTable};
 
     #[test]
     fn only_changes_of_the_size_are_committed_soon() {
-        let delay_secs = |row_share, removal_share| {
+        let delay_secs = |change: Change| {
             let control = Control {
-                row_share,
-                removal_share,
+                size_change: change.cost().size_change,
                 ..Control::default()
             };
             Options::default().commit_delay(&control).as_secs()
         };
-        assert_eq!(
-            [delay_secs(10_000, 0), delay_secs(300_000, 0), delay_secs(0, 64)],
-            [30, 1, 1]
-        );
+        let of_record = |record: Option<Vec<u8>>| Change {
+            system: vec![(SystemTable::V2, "name".into(), record.map(Into::into))],
+            ..Change::default()
+        };
+        let removal = Change {
+            removed: vec![RowId::ZERO],
+            ..Change::default()
+        };
+        let changes = [of_record(Some(vec![0; 300_000])), of_record(None), removal];
+        assert_eq!(changes.map(delay_secs), [30, 1, 1]);
     }
 
     #[test]
-    fn commits_grow_with_the_file() {
+    fn commits_grow_with_the_file_and_with_the_entries() {
         let options = Options {
             commit_bytes: 2 << 20,
             ..Options::default()
@@ -228,6 +247,7 @@ mod tests {
         let fills = |in_use_gib: u64, queued_mib: usize| {
             options.fills_commit(&Control {
                 in_use: in_use_gib << 30,
+                pushed: 1000 * queued_mib as u64,
                 queued_share: queued_mib << 20,
                 queued_bytes: queued_mib << 20,
                 pending_bytes_max: options.pending_bytes_max,
@@ -237,5 +257,11 @@ mod tests {
         assert!(!fills(0, 1) && fills(0, 2) && fills(7, 2));
         assert!(!fills(32, 15) && fills(32, 16));
         assert!(fills(4096, 128), "half of what may be pending");
+        let bulk = Control {
+            pushed: 2,
+            queued_share: 2 << 20,
+            ..Control::default()
+        };
+        assert_eq!(options.full_commit(&bulk), 8 << 20);
     }
 }

@@ -85,8 +85,8 @@ pub(super) struct Control {
     pub queued_share: usize,
     /// The part of `queued_share` that removals cause.
     pub removal_share: usize,
-    /// The part of `queued_share` that new rows cause.
-    pub row_share: usize,
+    /// The sum of their [`Cost::size_change`].
+    pub size_change: usize,
     /// See [`super::Options::pending_bytes_max`].
     pub pending_bytes_max: usize,
     /// Bytes in use at the last commit of this process.
