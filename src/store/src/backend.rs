@@ -68,7 +68,7 @@ use self::database::{CommitMetadata, Opened};
 pub(crate) use self::defragment::Adopt;
 use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};
 pub(crate) use self::digests::{Digest, Digests, NewRun, RunBuilder};
-use self::disk::{Disk, FileLocation, Location, WaitingDisk};
+use self::disk::{BulkWriter, Disk, FileLocation, Location, WaitingDisk};
 pub use self::error::Error;
 pub(crate) use self::forecast::SizeForecast;
 pub use self::format::{Format, MetaRow};
@@ -171,7 +171,12 @@ impl Backend {
             Some(disk) => disk,
             None => {
                 let disk = location.incoming()?;
-                drop(database::open(WaitingDisk::new(disk.clone(), 0), options.cache_bytes)?);
+                let writer = BulkWriter::new(disk.clone(), 0, options.cached_bytes);
+                drop(database::open(
+                    WaitingDisk::new(writer.clone(), 0),
+                    options.cache_bytes,
+                )?);
+                writer.finish().map_err(Error::disk("make backend file"))?;
                 location.adopt()?;
                 disk
             }
