@@ -87,6 +87,19 @@ async fn old_revisions_give_way_at_the_quota_and_at_the_share_of_a_prefix() {
     }
 }
 
+/// The event of such an overwrite takes a whole page of the file.
+#[test]
+fn the_v2_history_takes_nothing_of_the_quota() {
+    let own = start_with(|config| config.flag("--quota-backend-bytes=1Mi"));
+    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    let body = format!("noValueOnSuccess=true&value={}", "v".repeat(1030));
+    for number in 0..1100 {
+        let path = format!("/v2/keys/{}", number % 10);
+        let response = http::request(own.node.address(), "PUT", &path, &form, body.as_bytes()).unwrap();
+        assert!(response.status < 300, "write {number}: {}", response.text());
+    }
+}
+
 /// Only a commit of the store shows how much a v2 write has replaced, and a quiet store seldom commits.
 #[test]
 fn v2_writes_near_the_quota_are_committed_soon() {

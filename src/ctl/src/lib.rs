@@ -103,7 +103,14 @@ enum Command {
     ///
     /// It defragments the members at --endpoints, or with --data-dir the files of a stopped member.
     Defrag(offline::Defrag),
-    Hashkv(offline::HashKv),
+    /// Compute the hash of all keys, by which members are compared
+    Hashkv {
+        #[command(flatten)]
+        hash: offline::HashKv,
+        /// Output: simple, json, fields or table
+        #[arg(short, long, default_value = "simple", value_name = "FORMAT")]
+        write_out: snapshot::Format,
+    },
     Migrate(offline::Migrate),
     /// Print the script that lets a shell complete commands and flags
     Completion(completion::Completion),
@@ -272,7 +279,7 @@ impl CommandLine {
             Some(Command::Repair(repair)) => return repair.run(output),
             Some(Command::ToEtcd(to_etcd)) => return to_etcd.run(output),
             Some(Command::Defrag(defrag)) => return defrag.run(output),
-            Some(Command::Hashkv(hash)) => return hash.run(snapshot::Format::Simple, output),
+            Some(Command::Hashkv { hash, write_out }) => return hash.run(write_out, output),
             Some(Command::Migrate(migrate)) => return migrate.run(output),
             Some(Command::Completion(completion)) => {
                 let script = completion.script(all_commands(), "quoratectl").map_err(UsageError)?;

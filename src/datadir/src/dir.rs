@@ -32,6 +32,7 @@ mod superseded;
 
 use quorate_etcdfile::wal::is_segment;
 use quorate_os::atomic_file;
+use quorate_store::backend::disk::FileLocation;
 use quorate_types::ClusterId;
 use std::fs::File;
 use std::io;
@@ -441,7 +442,9 @@ impl DataDir {
     /// Counts this start durably, before the member sends anything to its peers.
     /// `again`: the file with the count must exist, because an earlier start wrote it.
     pub fn count_boot(&self, again: bool) -> Result<Boot, Error> {
-        boot_counter::count(&self.paths.boot, again)
+        boot_counter::count(&self.paths.boot, again, || {
+            FileLocation::new(&self.paths.store).release_reserve()
+        })
     }
 
     /// Records durably that the log exists. From then on a start without the log is refused.

@@ -80,7 +80,7 @@ pub use self::options::Options;
 use self::pending::Pending;
 pub use self::scrub::{LostValue, PageScrub, ValueScrub};
 use self::shared::{Control, Role, Shared, Stop};
-pub(crate) use self::size::tombstones_cost;
+pub(crate) use self::size::{record_file_bytes, tombstones_cost};
 pub(crate) use self::snapshot_builder::SnapshotBuilder;
 pub(crate) use self::snapshot_export::{Image, Pieces};
 pub(crate) use self::snapshot_format::StreamRow;
@@ -333,7 +333,7 @@ impl Backend {
                 }
             };
             let copy = self.copy(disk, &check_cancelled).map_err(|error| match error {
-                Error::Disk { source, .. } if disk::is_no_space(&source) => Error::NoSpaceForCopy,
+                error if error.is_no_space() => Error::NoSpaceForCopy,
                 error => error,
             })?;
             self.hand_over(copy, adopt, &check_cancelled)

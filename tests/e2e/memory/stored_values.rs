@@ -202,3 +202,32 @@ async fn a_member_refuses_to_keep_more_values_than_a_smaller_peer_can_load() {
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     rpc.unary::<pb::TxnResponse>(TXN, &keep_first(16)).await.unwrap();
 }
+
+/// Each of these watchers stalls on other events, so they share no memory.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs an idle machine"]
+async fn stalled_gateway_watchers_of_large_values_are_ended() {
+    use std::io::Write;
+
+    requires!(Procfs);
+    let limited = Limited::to_mib(64);
+    let mut own = start(&limited);
+    let rpc = own.node.rpc();
+    let mut stalled = Vec::new();
+    for number in 0..80 {
+        let revision = put_at(&rpc, format!("k{}", number % 20), support::noise(1_000_000)).await;
+        let watch = format!(
+            r#"{{"create_request":{{"key":"aw==","range_end":"bA==","prev_kv":true,"start_revision":{}}}}}"#,
+            (revision - number % 7).max(2)
+        );
+        let mut client = std::net::TcpStream::connect(own.node.address()).unwrap();
+        let head = format!(
+            "POST /v3/watch HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {}",
+            watch.len()
+        );
+        write!(client, "{head}\r\n\r\n{watch}").unwrap();
+        stalled.push(client);
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    }
+    limited.check(&mut own.node);
+}

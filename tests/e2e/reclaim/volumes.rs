@@ -1,7 +1,9 @@
 //! Members with default settings on volumes that are far smaller than their quota.
 
 use quorate_kit::{Node, requires};
-use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse};
+use quorate_types::proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
+};
 
 use super::*;
 use crate::mounts::{Image, Tmpfs, fill_up};
@@ -97,4 +99,42 @@ async fn a_log_with_shared_blocks_draws_on_the_reserve() {
     delete_all(&rpc, "live/").await;
     assert_eq!(get(&rpc, "kept").await.unwrap().kvs.len(), 1);
     node.assert_alive();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_defragmentation_draws_on_the_reserve_to_create_its_file() {
+    requires!(Mounts, program("mkfs.xfs"));
+    let [dir, image] = [TestDir::new(), TestDir::new()];
+    let Some(_small) = Image::mount("xfs", &image.path().join("xfs"), dir.path(), 320) else {
+        return quorate_kit::tools::skip("this kernel has no XFS");
+    };
+    let node = Node::start(Config::new(binary(), dir.path()));
+    put_at(&node.rpc(), "kept", "1").await;
+    let defragment = async || {
+        let call = "/etcdserverpb.Maintenance/Defragment";
+        node.rpc()
+            .unary::<DefragmentResponse>(call, &DefragmentRequest {})
+            .await
+    };
+    // It commits the store, so no commit draws on the reserve before the second one.
+    defragment().await.unwrap();
+    fill_up(&dir.path().join("ballast"));
+    defragment().await.unwrap();
+}
+
+#[test]
+fn a_member_starts_on_a_full_btrfs_volume() {
+    requires!(Mounts, program("mkfs.btrfs"));
+    let [dir, image] = [TestDir::new(), TestDir::new()];
+    let Some(_small) = Image::mount("btrfs", &image.path().join("btrfs"), dir.path(), 320) else {
+        return quorate_kit::tools::skip("this kernel has no btrfs");
+    };
+    let mut node = Node::start(Config::new(binary(), dir.path()));
+    let rpc = node.rpc();
+    wait_for(async move { put_at(&rpc, "kept", "1").await });
+    node.terminate();
+    fill_up(&dir.path().join("ballast"));
+    node.restart();
+    let rpc = node.rpc();
+    assert_eq!(wait_for(async move { get(&rpc, "kept").await }).unwrap().kvs.len(), 1);
 }

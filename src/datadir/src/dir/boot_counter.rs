@@ -39,8 +39,8 @@ pub struct Boot {
 }
 
 /// Counts this start durably. `expected`: the member was started before, so the file
-/// must exist.
-pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
+/// must exist. On btrfs even an overwrite needs space, which `make_room` should free.
+pub(super) fn count(path: &Path, expected: bool, make_room: impl Fn() -> bool) -> Result<Boot, Error> {
     let corrupt = |reason: &str| Error::corrupt(path, reason);
     let content = match fs::read(path) {
         Ok(content) => content,
@@ -61,7 +61,12 @@ pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
         let file = OpenOptions::new().write(true).open(path)?;
         // Afterwards the two records are again at most one step apart.
         for number in [boot].into_iter().chain(has_bad_record.then_some(last)) {
-            file.write_all_at(record(number).as_bytes(), at(number) as u64)?;
+            loop {
+                match file.write_all_at(record(number).as_bytes(), at(number) as u64) {
+                    Err(error) if error.kind() == io::ErrorKind::StorageFull && make_room() => {}
+                    wrote => break wrote?,
+                }
+            }
             file.sync_data()?;
         }
         Ok(())
@@ -135,7 +140,7 @@ mod tests {
         let path = temp.path().join("boot");
         let mut last = 0;
         for _ in 0..20 {
-            let boot = count(&path, last > 0).unwrap();
+            let boot = count(&path, last > 0, || false).unwrap();
             assert!(boot.previous == last && boot.number > last, "{boot:?} after {last}");
             assert_ne!(at(boot.number), at(last), "the newer record stays intact");
             assert_eq!(fs::metadata(&path).unwrap().len(), FILE as u64);
@@ -143,7 +148,7 @@ mod tests {
         }
         fs::remove_file(&path).unwrap();
         assert!(
-            matches!(count(&path, true), Err(Error::Corrupt { .. })),
+            matches!(count(&path, true, || false), Err(Error::Corrupt { .. })),
             "a lost count does not restart at 1"
         );
     }
@@ -154,12 +159,12 @@ mod tests {
             for cut in 0..=record(0).len() {
                 let temp = tempfile::tempdir().unwrap();
                 let path = temp.path().join("boot");
-                let used = (0..starts).fold(0, |last, _| count(&path, last > 0).unwrap().number);
+                let used = (0..starts).fold(0, |last, _| count(&path, last > 0, || false).unwrap().number);
                 let next = record(used + 1);
                 // The power fails while the next start writes its record.
                 let file = OpenOptions::new().write(true).open(&path).unwrap();
                 file.write_all_at(&next.as_bytes()[..cut], at(used + 1) as u64).unwrap();
-                let boot = count(&path, true).unwrap().number;
+                let boot = count(&path, true, || false).unwrap().number;
                 assert!(boot > used, "{boot} after {used}, torn at {cut}");
             }
         }
@@ -170,14 +175,14 @@ mod tests {
     fn a_flipped_bit_hides_no_start() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("boot");
-        let mut used = count(&path, false).unwrap().number;
+        let mut used = count(&path, false, || false).unwrap().number;
         for byte in 0..record(0).len() {
             for slot in [used, used + 1].map(at) {
                 let mut content = fs::read(&path).unwrap();
                 content[slot + byte] ^= 1 << (byte % 8);
                 fs::write(&path, content).unwrap();
                 assert!(!is_intact(&path));
-                let boot = count(&path, true).unwrap();
+                let boot = count(&path, true, || false).unwrap();
                 assert!(
                     boot.previous >= used && boot.number > boot.previous,
                     "{boot:?} after {used}"
@@ -195,7 +200,7 @@ mod tests {
         let full = format!("{:0<512}", record(u64::MAX));
         for content in ["", "boot 1 1\n", &"x".repeat(FILE), full.as_str()] {
             fs::write(&path, content).unwrap();
-            let refused = count(&path, true).unwrap_err();
+            let refused = count(&path, true, || false).unwrap_err();
             assert!(matches!(refused, Error::Corrupt { .. }), "{content:?}: {refused}");
         }
     }

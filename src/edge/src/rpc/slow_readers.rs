@@ -39,6 +39,13 @@ pub struct Revocation {
 }
 
 impl Revocation {
+    /// Runs one step of sending, unless the response is revoked meanwhile.
+    pub async fn step<T>(&self, step: impl Future<Output = T>) -> Result<T, Status> {
+        let stepped = self.token.run_until_cancelled(step).await;
+        self.steps.fetch_add(1, Ordering::Relaxed);
+        stepped.ok_or_else(|| self.status())
+    }
+
     fn status(&self) -> Status {
         let why = "the member has ended this slow response, because it needs the space that the response holds";
         if self.is_read {
@@ -85,9 +92,7 @@ impl Pace {
         let Some(revoked) = &self.revoked else {
             return step.await.map_err(too_slow);
         };
-        let stepped = revoked.token.run_until_cancelled(step).await;
-        revoked.steps.fetch_add(1, Ordering::Relaxed);
-        stepped.ok_or_else(|| revoked.status())?.map_err(too_slow)
+        revoked.step(step).await?.map_err(too_slow)
     }
 
     fn until(&self) -> Instant {

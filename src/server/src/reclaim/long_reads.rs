@@ -1,4 +1,4 @@
-//! The responses that hold old revisions or pages of the file while their clients read them.
+//! The responses that hold old revisions, pages of the file or much memory while their clients read them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

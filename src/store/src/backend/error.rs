@@ -102,6 +102,10 @@ impl Error {
         Damage { what, is_confined }
     }
 
+    pub(crate) fn is_no_space(&self) -> bool {
+        matches!(self, Self::File { source, .. } | Self::Disk { source, .. } if super::disk::is_no_space(source))
+    }
+
     pub(super) fn disk(doing: &'static str) -> impl Fn(io::Error) -> Self {
         move |source| Self::Disk {
             doing,

@@ -92,6 +92,11 @@ pub(crate) fn tombstones_cost(count: u64, key_bytes: u64) -> u64 {
     count * row_cost(HEAD + key_len)
 }
 
+/// What a system record adds to the bytes in use.
+pub(crate) fn record_file_bytes(name_len: usize, content_len: usize) -> usize {
+    record_cost(1 + name_len, super::format::stored_value_len(content_len as u64)) as usize
+}
+
 fn record_cost(key_len: usize, stored_len: usize) -> u64 {
     share_of_leaf(key_len + stored_len + 2 * OFFSET)
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::Root;
+use crate::backend::{self, disk::Disk};
 use crate::error::Error;
 
 /// The purpose of the new file.
@@ -60,6 +61,15 @@ impl Slot {
             NewFileUse::Copy | NewFileUse::AbortingCopy => return Err(Error::Defragmenting),
         }
         Ok(Self { root: root.clone() })
+    }
+
+    /// XFS needs some hundred KiB even for an empty file, so this may draw on the reserve.
+    pub fn create(&self) -> Result<Arc<dyn Disk>, backend::Error> {
+        let Root { location, current, .. } = &*self.root;
+        match location.incoming() {
+            Err(error) if error.is_no_space() && current.load().backend.release_reserve(0) => location.incoming(),
+            created => created,
+        }
     }
 }
 

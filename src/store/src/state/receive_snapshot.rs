@@ -59,7 +59,7 @@ impl Incoming {
         let options = root.options.load_full();
         let backend = &options.backend;
         let limit = root.options.load().state_bytes;
-        let disk = root.location.incoming()?;
+        let disk = slot.create()?;
         let indexing = IndexThread::default();
         let on_rows = indexing.clone().takes(limit, room);
         // Rows take several times their size until they are indexed, and several commits are in flight.

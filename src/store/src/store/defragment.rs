@@ -16,7 +16,7 @@ impl Store {
             return Err(Error::SnapshotInProgress);
         }
         let slot = Slot::for_copy(&self.root)?;
-        let disk = slot.root.location.incoming()?;
+        let disk = slot.create().map_err(Error::NotDefragmented)?;
         let location = slot.root.location.clone();
         let check_cancelled = || {
             if slot.root.new_file.must_abort_copy() {

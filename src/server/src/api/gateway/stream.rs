@@ -1,5 +1,7 @@
 //! Streaming calls: each value of the body is a request, and each message of the handler is a line of the response.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_edge::admission::Ticket;
 use quorate_edge::http::RequestBody;
@@ -8,6 +10,7 @@ use quorate_edge::rpc::stream::memory::{self as in_memory, Replies, Requests};
 use quorate_edge::rpc::{Kind, Reply, ReplyBody};
 use quorate_types::schema::Message;
 use quorate_types::{Code, Error, Status};
+use tokio::sync::SetOnce;
 
 use super::proto_to_json::{Malformed, Writer};
 use super::request::{self, Decoder};
@@ -16,6 +19,8 @@ use super::{Call, Gateway, PART_BYTES};
 
 /// The line of a message up to this length needs no reserved memory.
 const SMALL_BYTES: usize = 2 << 10;
+
+const LAST_LINES_TIMEOUT: Duration = Duration::from_millis(100);
 
 const LINE_START: &[u8] = b"{\"result\":";
 const LINE_END: &[u8] = b"}\n";
@@ -26,9 +31,9 @@ impl Gateway {
         let _permit = self.acquire_permit(&call.context).await?;
         let mut counted = rpc.begin(call.method, &call.context);
         let (requests, replies, incoming, outgoing) = in_memory::call(1, rpc.limits());
-        // An error of the handler is not one of this block, because its last messages are still to be sent.
+        let is_sent = SetOnce::new();
         let handled = async {
-            Ok(tokio::select! {
+            let ended = tokio::select! {
                 ended = rpc.stream(call.method, call.context.clone(), incoming, outgoing) => ended,
                 // The client may close its side and still wait for responses.
                 Err(error) = send_requests(call.decoder(rpc), body, requests, &counted) => {
@@ -37,10 +42,23 @@ impl Gateway {
                     Err(status)
                 }
                 () = self.0.stopping.cancelled() => Err(Error::Stopped.into()),
-            })
+            };
+            match ended {
+                // The member may have ended the call for the memory of its last messages, and the client will try again.
+                Err(status) if status.code == Code::Unavailable => {
+                    let _ = Box::pin(tokio::time::timeout(LAST_LINES_TIMEOUT, is_sent.wait())).await;
+                    Err(status)
+                }
+                // Another error is not one of this block, because the last messages are still to be sent.
+                ended => Ok(ended),
+            }
         };
-        let ended = tokio::try_join!(handled, self.send_lines(&call, replies, &feed, &counted));
-        let ended = ended.and_then(|(ended, ())| ended);
+        let sent = async {
+            self.send_lines(&call, replies, &feed, &counted).await?;
+            let _ = is_sent.set(());
+            Ok(())
+        };
+        let ended = tokio::try_join!(handled, sent).and_then(|(ended, ())| ended);
         counted.ended(ended.as_ref().err());
         ended
     }

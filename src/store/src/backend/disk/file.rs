@@ -115,6 +115,18 @@ impl FileLocation {
         }
     }
 
+    /// Gives a piece of the reserve of a closed store back to the volume. False if none was left.
+    pub fn release_reserve(&self) -> bool {
+        let release = || -> io::Result<bool> {
+            let reserve = OpenOptions::new().write(true).open(self.reserve_path())?;
+            let len = reserve.metadata()?.len();
+            reserve.set_len(len.saturating_sub(RELEASE_BYTES))?;
+            reserve.sync_all()?;
+            Ok(len > 0)
+        };
+        release().unwrap_or(false)
+    }
+
     fn incoming_path(&self) -> PathBuf {
         with_suffix(&self.path, ".incoming")
     }

@@ -14,6 +14,9 @@ use super::path;
 /// etcd keeps as many.
 pub(super) const EVENTS_MAX: usize = 1000;
 
+/// The length of the name of an event's record.
+pub(super) const SLOT_NAME_BYTES: usize = 3;
+
 /// Smaller events do not count as the history of a prefix. Together they take little, and they push the large ones out.
 pub(super) const LARGE_EVENT_BYTES: usize = 4 << 10;
 
@@ -37,6 +40,13 @@ pub(super) struct StoredEvent {
     pub sum: u32,
     /// The length of its record.
     pub bytes: usize,
+}
+
+impl StoredEvent {
+    /// A record of just over 2 KiB takes a page of its own.
+    fn file_bytes(self) -> usize {
+        crate::backend::record_file_bytes(SLOT_NAME_BYTES, self.bytes)
+    }
 }
 
 impl Event {
@@ -75,7 +85,7 @@ impl History {
         if self.stored.len() == EVENTS_MAX
             && let Some(oldest) = self.stored.pop_front()
         {
-            self.stored_bytes -= oldest.bytes;
+            self.stored_bytes -= oldest.file_bytes();
             if oldest.bytes >= LARGE_EVENT_BYTES {
                 self.large.pop_front();
             }
@@ -86,7 +96,7 @@ impl History {
                 .push_back((path[..path.len().min(NAME_BYTES_MAX)].into(), stored.bytes));
         }
         self.stored.push_back(stored);
-        self.stored_bytes += stored.bytes;
+        self.stored_bytes += stored.file_bytes();
         self.bytes += event.bytes();
         while (self.events.len() == EVENTS_MAX || self.bytes_max.is_some_and(|max| self.bytes > max))
             && let Some(oldest) = self.events.pop_front()
@@ -101,7 +111,7 @@ impl History {
         self.bytes
     }
 
-    /// The length of the events in the file.
+    /// What the events add to the bytes in use of the file.
     pub fn stored_bytes(&self) -> usize {
         self.stored_bytes
     }

@@ -13,7 +13,7 @@ use prost::Message;
 use quorate_types::proto::quorate::{V2Event, V2Node, V2State};
 
 use super::event::{Action, Event, NodeView, RemainingTtl};
-use super::history::{EVENTS_MAX, StoredEvent};
+use super::history::{EVENTS_MAX, SLOT_NAME_BYTES, StoredEvent};
 use super::node::{Children, Content, Node};
 use super::{Path, Tree, encode, footprint};
 use crate::backend::{Encode, Record, SystemTable, SystemWrite, View};
@@ -205,7 +205,7 @@ fn name(kind: u8, rest: &[u8]) -> Bytes {
 
 fn slot(index: u64) -> Bytes {
     /// The names of all slots, because every write needs one.
-    static SLOTS: [[u8; 3]; EVENTS_MAX] = {
+    static SLOTS: [[u8; SLOT_NAME_BYTES]; EVENTS_MAX] = {
         let mut slots = [[EVENT; 3]; EVENTS_MAX];
         let mut at = 0;
         while at < EVENTS_MAX {
