@@ -19,6 +19,7 @@ use quorate_types::proto::etcdserverpb::{
     RangeResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 
+use crate::quoratectl;
 use crate::support::{
     DELETE, KEEP_HISTORY, RANGE, TXN, WATCH, binary, get, metric, noise, prefix, put, put_at, start_with,
 };
@@ -98,6 +99,29 @@ fn the_v2_history_takes_nothing_of_the_quota() {
         let response = http::request(own.node.address(), "PUT", &path, &form, body.as_bytes()).unwrap();
         assert!(response.status < 300, "write {number}: {}", response.text());
     }
+}
+
+#[test]
+fn a_restored_v2_history_above_the_quota_refuses_no_write() {
+    let source = start_with(|config| config.flag(SMALL_QUOTA));
+    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    let body = format!("noValueOnSuccess=true&value={}", "v".repeat(200_000));
+    for _ in 0..50 {
+        let response = http::request(source.node.address(), "PUT", "/v2/keys/k", &form, body.as_bytes()).unwrap();
+        assert!(response.status < 300, "{}", response.text());
+    }
+    let (config, dir) = crate::support::config();
+    let snapshot = dir.path().join("snapshot.db").display().to_string();
+    let endpoints = format!("--endpoints={}", source.node.config.client_url());
+    quoratectl::ok(&["snapshot", "save", &snapshot, &endpoints, "--command-timeout=60s"]);
+    let data_dir = format!("--data-dir={}", config.data_dir().display());
+    let name = format!("--name={}", config.name);
+    let peer_urls = format!("--initial-advertise-peer-urls={}", config.peer_url());
+    let members = format!("--initial-cluster={}={}", config.name, config.peer_url());
+    quoratectl::ok(&["snapshot", "restore", &snapshot, &data_dir, &name, &peer_urls, &members]);
+    let restored = quorate_kit::Node::start(config.flag(SMALL_QUOTA));
+    let rpc = restored.rpc();
+    wait_for(async move { put_at(&rpc, "first", "1").await });
 }
 
 /// Only a commit of the store shows how much a v2 write has replaced, and a quiet store seldom commits.

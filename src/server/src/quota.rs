@@ -23,6 +23,8 @@ use tracing::{info, warn};
 
 /// A member that finishes a compaction within this time has no backlog of them.
 const COMPACTION_LAG_MAX: Duration = Duration::from_secs(1);
+/// How long a write above the quota waits for the commit of queued changes. Others may keep coming.
+const QUEUED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The one proposal of the alarm that all refused requests wait for.
 #[derive(Default)]
@@ -62,6 +64,7 @@ impl Member {
     /// disk or a slow reader would stop the writes of all others. Its own callers wait for the space instead.
     async fn check_after_commits(self: &Arc<Self>, cost: u64, quota: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.limits.request_timeout;
+        let settled_by = Instant::now() + QUEUED_WAIT_MAX;
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
         // With frequent compactions, some rows are always about to be removed. They count only while this member lags.
         let mut catching_up = pin!(self.catch_up_with_compactions());
@@ -87,7 +90,9 @@ impl Member {
             }
             let committed = self.store.quota_committed_bytes();
             let is_over_quota = committed.saturating_add(cost) >= quota;
-            if is_over_quota && !is_reclaiming && !is_freeing_space {
+            // Queued records may replace larger ones, as the first start after a restore does with the v2 history.
+            let may_shrink = self.store.quota_used_bytes() > committed && Instant::now() < settled_by;
+            if is_over_quota && !is_reclaiming && !is_freeing_space && !may_shrink {
                 if is_exhausted(committed, quota, Some(cost)) {
                     *self.nospace_proposal.refused_bytes.lock() = Some(cost);
                     self.raise_nospace().await;

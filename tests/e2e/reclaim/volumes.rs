@@ -129,7 +129,9 @@ fn a_member_starts_on_a_full_btrfs_volume() {
     let Some(_small) = Image::mount("btrfs", &image.path().join("btrfs"), dir.path(), 320) else {
         return quorate_kit::tools::skip("this kernel has no btrfs");
     };
-    let mut node = Node::start(Config::new(binary(), dir.path()));
+    // The member's output must not go to the full volume.
+    let data_dir = format!("--data-dir={}", dir.path().join("data").display());
+    let mut node = Node::start(Config::new(binary(), image.path()).flag(&data_dir));
     let rpc = node.rpc();
     wait_for(async move { put_at(&rpc, "kept", "1").await });
     node.terminate();
