@@ -87,15 +87,10 @@ impl Ledger {
             let cause = Resource::Volume;
             return Some(Step::EndRead { id: read.id, cause });
         }
-        let spare_memory = SPARE_MEMORY_MIN.max(self.memory_limit / 8);
-        let free_memory = self.memory_limit.saturating_sub(self.resident_bytes);
         // A snapshot transfer uses the rest up within seconds.
-        let stall_min = if free_memory < spare_memory / 2 {
-            READ_GRACE
-        } else {
-            STALL_MIN
-        };
-        if free_memory < spare_memory
+        let is_critical = self.free_memory() < self.spare_memory() / 2;
+        let stall_min = if is_critical { READ_GRACE } else { STALL_MIN };
+        if self.is_short_of_memory()
             && let Some(read) = self.reads.iter().find(|read| read.stalled_for >= stall_min)
         {
             let cause = Resource::Memory;
@@ -123,6 +118,19 @@ impl Ledger {
             half.min(self.settled_revision)
         };
         (self.may_compact && revision > oldest).then_some(Step::Compact { revision, cause })
+    }
+
+    /// Whether stalled reads must give their memory back, and no others may add theirs meanwhile.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.free_memory() < self.spare_memory()
+    }
+
+    fn free_memory(&self) -> u64 {
+        self.memory_limit.saturating_sub(self.resident_bytes)
+    }
+
+    fn spare_memory(&self) -> u64 {
+        SPARE_MEMORY_MIN.max(self.memory_limit / 8)
     }
 
     fn overdue_reads(&self) -> impl Iterator<Item = &Read> {

@@ -99,7 +99,9 @@ impl Member {
                 }
                 return Err(Error::NoSpace.into());
             }
-            if Instant::now() >= deadline || self.store.alarms().iter().any(is_nospace) {
+            if Instant::now() >= deadline
+                || !(is_over_quota && may_shrink) && self.store.alarms().iter().any(is_nospace)
+            {
                 return Err(Error::NoSpace.into());
             }
             if is_over_quota {

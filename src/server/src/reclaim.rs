@@ -111,12 +111,13 @@ impl Member {
         usages.extend(self.prefix_usages(demand));
         let is_stopped = store.alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt);
         let reads = self.reclaimer.reads.list();
+        // Nothing else depends on the resident memory.
+        let has_readers = !reads.is_empty() || self.hub.is_short_of_memory();
         Ledger {
             usages,
             volume,
             memory_limit: self.handshake.memory_limit_bytes.load(Ordering::Relaxed),
-            // Only reads depend on it.
-            resident_bytes: reads.first().and_then(|_| anonymous_bytes()).unwrap_or(0),
+            resident_bytes: has_readers.then(anonymous_bytes).flatten().unwrap_or(0),
             revision,
             settled_revision,
             compacted: store.compacted(),
@@ -136,6 +137,7 @@ impl Member {
     /// Takes one step, and returns it. `None` if there is nothing to reclaim, or the step has failed.
     pub async fn reclaim(&self, demand: Demand) -> Option<Step> {
         let ledger = self.ledger(demand);
+        self.hub.keep_charges(ledger.is_short_of_memory());
         if ledger.should_commit() {
             self.store.commit_soon();
         }
@@ -150,7 +152,9 @@ impl Member {
             }
             Step::EndRead { id, cause } => {
                 self.reclaimer.reads.revoke(id);
-                warn!(limit = cause.name(), "ended a slow read to make room");
+                let is_process = cause == Resource::Memory && ledger.is_short_of_memory();
+                let limit = if is_process { "memory limit" } else { cause.name() };
+                warn!(limit, "ended a slow read to make room");
             }
         }
         Some(step)

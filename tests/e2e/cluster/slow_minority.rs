@@ -122,6 +122,8 @@ fn a_hanging_store_is_named_although_the_log_has_another_disk() {
     requires!(Mounts);
     let log = tempfile::tempdir().unwrap();
     let options = members(3).flag_of(HANGING, &format!("--wal-dir={}", log.path().join("wal").display()));
+    // Only a commit shows the hang.
+    let options = options.flag("--backend-batch-interval=1s");
     with_hanging_disk(options, HEALTHY, |cluster| {
         ctl(cluster, &[HEALTHY], &["put", "key", "during the hang"]).unwrap();
         wait::until("the member to say why it is unready", LIMIT, || {

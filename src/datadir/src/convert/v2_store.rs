@@ -139,7 +139,7 @@ fn history(tree: &Tree, clock: &Clock) -> Value {
         }
         shown
     };
-    let mut events = Vec::from_iter(tree.history().events().map(|event| {
+    let mut events = Vec::from_iter(tree.history().events_without_gap().map(|event| {
         json!({
             "action": event.action.name(),
             "node": view(&event.node),

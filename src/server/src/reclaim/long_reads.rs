@@ -8,7 +8,10 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use quorate_edge::rpc::Revocation;
 use quorate_room::ledger::Read;
+use quorate_types::Status;
 use tokio_util::sync::CancellationToken;
+
+const LONG_MESSAGE_BYTES: usize = 128 << 10;
 
 #[derive(Clone, Default)]
 pub struct LongReads(Arc<Mutex<Registry>>);
@@ -59,6 +62,12 @@ impl LongReads {
         LongRead { reads, id, revocation }
     }
 
+    /// Lists a message of a stream if it is long. Near its memory limit the member may then end the stream, whose client
+    /// resumes it.
+    pub fn hold(&self, message_bytes: usize) -> Option<LongRead> {
+        (message_bytes > LONG_MESSAGE_BYTES).then(|| self.begin(None, None))
+    }
+
     /// The oldest comes first.
     pub(super) fn list(&self) -> Vec<Read> {
         let read = |(id, entry): (&u64, &mut Entry)| {
@@ -88,6 +97,15 @@ impl LongRead {
     /// For a call that has changed nothing.
     pub fn revocation(&self) -> Option<Revocation> {
         Some(self.revocation.clone())
+    }
+}
+
+/// Runs a step that waits for the client, and for nothing else.
+pub async fn unless_revoked<T>(read: Option<&LongRead>, step: impl Future<Output = T>) -> Result<T, Status> {
+    match read {
+        // Boxed, because each idle stream would keep this memory.
+        Some(read) => Box::pin(read.revocation.step(step)).await,
+        None => Ok(step.await),
     }
 }
 

@@ -35,6 +35,8 @@ pub(super) fn rpc_limits(config: &Config, plan: &Plan) -> rpc::Limits {
         keepalive_interval: config.grpc_keepalive_interval,
         keepalive_timeout: config.grpc_keepalive_timeout,
         ping_interval_min: config.grpc_keepalive_min_time,
+        // Each client that stops reading keeps this much.
+        unwritten_bytes_max: (plan.responses / 64).min(rpc::Limits::default().unwritten_bytes_max),
         ..Default::default()
     }
 }

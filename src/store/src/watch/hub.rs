@@ -152,6 +152,13 @@ impl Hub {
         self.shared.inbox.evict_slow();
     }
 
+    /// While this is set, the charges of unread responses do not expire. Large events then wait until the owner has ended the
+    /// streams that hold the memory.
+    pub fn keep_charges(&self, keeps: bool) {
+        let totals = &self.shared.counters.totals;
+        totals.keeps_charges.store(keeps, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Whether watchers wait for [`Options::large_bytes_max`]. [`Hub::tick_slow`] should then be called more often.
     pub fn is_short_of_memory(&self) -> bool {
         self.shared.is_short_of_memory()

@@ -6,8 +6,8 @@
 //! one transaction at a time. So only the watchers whose next transaction is itself large wait for memory.
 //!
 //! A response that a client does not read can't be taken back. Its charge expires after two calls of
-//! [`Hub::tick_slow`](super::Hub::tick_slow), because it would otherwise stop the watchers of all other clients. The
-//! member ends such a stream if it needs the memory.
+//! [`Hub::tick_slow`](super::Hub::tick_slow), because it would otherwise stop the watchers of all other clients. Near its
+//! memory limit, the member keeps the charge and ends such a stream instead.
 
 use super::STREAM_SHARE_BYTES;
 use super::hub::Shared;

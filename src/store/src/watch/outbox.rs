@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use quorate_room::Ceiling;
 use quorate_types::Revision;
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
@@ -38,6 +38,8 @@ pub(super) struct Totals {
     pub(super) waiting: AtomicUsize,
     /// Events that streams have taken since the start.
     pub(super) taken: AtomicU64,
+    /// See [`super::Hub::keep_charges`].
+    pub(super) keeps_charges: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -448,7 +450,7 @@ impl Outbox {
     /// at the last call.
     pub(super) fn is_slow(&self) -> bool {
         let mut state = self.state.lock();
-        if std::mem::replace(&mut state.is_sending_late, true) {
+        if std::mem::replace(&mut state.is_sending_late, true) && !self.totals.keeps_charges.load(Ordering::Relaxed) {
             state.sending.clear();
         }
         let end = state.front + state.queue.len() as u64;

@@ -1,7 +1,5 @@
 //! Streaming calls: each value of the body is a request, and each message of the handler is a line of the response.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_edge::admission::Ticket;
 use quorate_edge::http::RequestBody;
@@ -10,17 +8,15 @@ use quorate_edge::rpc::stream::memory::{self as in_memory, Replies, Requests};
 use quorate_edge::rpc::{Kind, Reply, ReplyBody};
 use quorate_types::schema::Message;
 use quorate_types::{Code, Error, Status};
-use tokio::sync::SetOnce;
 
 use super::proto_to_json::{Malformed, Writer};
 use super::request::{self, Decoder};
 use super::response::BodySender;
 use super::{Call, Gateway, PART_BYTES};
+use crate::reclaim::long_reads::unless_revoked;
 
 /// The line of a message up to this length needs no reserved memory.
 const SMALL_BYTES: usize = 2 << 10;
-
-const LAST_LINES_TIMEOUT: Duration = Duration::from_millis(100);
 
 const LINE_START: &[u8] = b"{\"result\":";
 const LINE_END: &[u8] = b"}\n";
@@ -31,9 +27,9 @@ impl Gateway {
         let _permit = self.acquire_permit(&call.context).await?;
         let mut counted = rpc.begin(call.method, &call.context);
         let (requests, replies, incoming, outgoing) = in_memory::call(1, rpc.limits());
-        let is_sent = SetOnce::new();
+        // An error of the handler is not one of this block, because its last messages are still to be sent.
         let handled = async {
-            let ended = tokio::select! {
+            Ok(tokio::select! {
                 ended = rpc.stream(call.method, call.context.clone(), incoming, outgoing) => ended,
                 // The client may close its side and still wait for responses.
                 Err(error) = send_requests(call.decoder(rpc), body, requests, &counted) => {
@@ -42,23 +38,10 @@ impl Gateway {
                     Err(status)
                 }
                 () = self.0.stopping.cancelled() => Err(Error::Stopped.into()),
-            };
-            match ended {
-                // The member may have ended the call for the memory of its last messages, and the client will try again.
-                Err(status) if status.code == Code::Unavailable => {
-                    let _ = Box::pin(tokio::time::timeout(LAST_LINES_TIMEOUT, is_sent.wait())).await;
-                    Err(status)
-                }
-                // Another error is not one of this block, because the last messages are still to be sent.
-                ended => Ok(ended),
-            }
+            })
         };
-        let sent = async {
-            self.send_lines(&call, replies, &feed, &counted).await?;
-            let _ = is_sent.set(());
-            Ok(())
-        };
-        let ended = tokio::try_join!(handled, sent).and_then(|(ended, ())| ended);
+        let ended = tokio::try_join!(handled, self.send_lines(&call, replies, &feed, &counted));
+        let ended = ended.and_then(|(ended, ())| ended);
         counted.ended(ended.as_ref().err());
         ended
     }
@@ -75,7 +58,11 @@ impl Gateway {
         while let Some(message) = replies.message().await {
             counted.sent(message.len());
             let room = tokio::time::timeout(self.0.rpc.limits().stall_deadline, feed.ready());
-            room.await.map_err(too_slow)??;
+            let read = self
+                .member()
+                .and_then(|member| member.reclaimer.reads.hold(message.len()));
+            unless_revoked(read.as_ref(), room).await?.map_err(too_slow)??;
+            drop(read);
             let (of, ticket) = (call.of.output, &call.ticket);
             let line = match message {
                 Reply::Message(message) => line(of, &[message], ticket).await?,

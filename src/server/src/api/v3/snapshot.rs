@@ -33,9 +33,9 @@ const MESSAGE_BYTES: usize = 32 << 10;
 /// How many pieces from the writing thread may wait.
 const PIECES_WAITING: usize = 2;
 
-/// Memory that a call takes: the waiting pieces, the one that is sent, and the one that is written. A value that is
-/// longer than a piece comes on top while it is sent.
-const HELD_BYTES: usize = (PIECES_WAITING + 2) * PIECE_BYTES;
+/// Memory that a call takes: the waiting pieces, the one that is sent, and the one that is written. Each is as long as a
+/// value if that is longer than [`PIECE_BYTES`], and values of 1 MB are common.
+const HELD_BYTES: usize = (PIECES_WAITING + 2) * 4 * PIECE_BYTES;
 
 pub async fn send(
     member: &Arc<Member>,

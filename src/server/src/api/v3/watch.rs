@@ -19,7 +19,7 @@ use super::require_leader;
 use crate::access;
 use crate::access::revocation::{self, Guard};
 use crate::member::Member;
-use crate::reclaim::long_reads::LongRead;
+use crate::reclaim::long_reads::unless_revoked;
 use crate::tenants::watchers::StreamPermits;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -43,10 +43,6 @@ use tokio::sync::SetOnce;
 
 /// Responses that are ready at the same time are sent together, up to about this size.
 const BATCH_BYTES: usize = 16 << 10;
-
-/// The hub can't take a response back once it is being sent, and soon stops counting it. So near its memory limit, the member
-/// may end a stream that does not read one of this size. Its client then resumes the watches.
-const LONG_BYTES: usize = 128 << 10;
 
 /// A stream keeps this many requests of up to this size until its login is confirmed. Further ones wait for that.
 const UNCONFIRMED_MAX: usize = 256;
@@ -269,8 +265,10 @@ async fn responses(
         guard.check()?;
         member.activity.sent(caller, prefix.lock().as_deref(), segments.len());
         let begun = Instant::now();
-        let read = (segments.len() > LONG_BYTES).then(|| member.reclaimer.reads.begin(None, None));
-        let mut sent = unless_revoked(read.as_ref(), outgoing.send_framed(segments.take(), ready.count)).await;
+        // The gateway lists its streams itself, because they also wait for the member's memory.
+        let is_direct = matches!(caller.api(), ClientApi::Grpc);
+        let read = member.reclaimer.reads.hold(segments.len()).filter(|_| is_direct);
+        let mut sent = unless_revoked(read.as_ref(), outgoing.send_framed(segments.take(), ready.count)).await?;
         if let Some(large) = ready.large.take().filter(|_| sent.is_ok()) {
             sent = Box::pin(send_large(member, &mut guard, prefix, *large, header, &mut outgoing)).await;
         }
@@ -281,15 +279,7 @@ async fn responses(
         }
         // Take the next response from the hub only when the client has room for it. Until then the hub can add events
         // to it, and bounds its memory. The first one does not wait here, because this call sends the headers.
-        unless_revoked(read.as_ref(), outgoing.ready()).await?;
-    }
-}
-
-async fn unless_revoked(read: Option<&LongRead>, step: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
-    match read.and_then(LongRead::revocation) {
-        // Boxed, because each idle stream would keep this memory.
-        Some(revocation) => Box::pin(revocation.step(step)).await?,
-        None => step.await,
+        unless_revoked(read.as_ref(), outgoing.ready()).await??;
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Every member stores the last [`EVENTS_MAX`] events and knows their checksums. In memory it keeps only the newest
 //! ones that fit its own limit. So the limit affects neither the file nor the comparison of members.
+//!
+//! No client can delete events, so they must not fill a volume. Beyond [`STORED_BYTES_MAX`], the oldest large ones become
+//! [unknown](Event::unknown), and keep only their checksums.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,6 +16,9 @@ use super::path;
 
 /// etcd keeps as many.
 pub(super) const EVENTS_MAX: usize = 1000;
+
+/// Enough for all events with values of up to 16 KB.
+pub(super) const STORED_BYTES_MAX: usize = 32 << 20;
 
 /// The length of the name of an event's record.
 pub(super) const SLOT_NAME_BYTES: usize = 3;
@@ -106,6 +112,35 @@ impl History {
         self.events.push_back(event);
     }
 
+    /// If the file has too much, replaces the oldest large event by an unknown one, and returns that. `len_of` gives the length
+    /// of an event's record.
+    pub(super) fn forget_oldest_large(
+        &mut self,
+        len_of: impl FnOnce(&Event) -> usize,
+    ) -> Option<(Arc<Event>, StoredEvent)> {
+        if self.stored_bytes <= STORED_BYTES_MAX {
+            return None;
+        }
+        let at = self
+            .stored
+            .iter()
+            .position(|stored| stored.bytes >= LARGE_EVENT_BYTES)?;
+        let newer = self.stored.len() - 1 - at;
+        // The newest event is still to be sent to the clients that wait.
+        let index = self.events.back().filter(|_| newer > 0)?.index - newer as u64;
+        let unknown = Arc::new(Event::unknown(index));
+        let stored = &mut self.stored[at];
+        self.stored_bytes -= stored.file_bytes();
+        stored.bytes = len_of(&unknown);
+        self.stored_bytes += stored.file_bytes();
+        self.large.pop_front();
+        if let Some(kept) = self.events.iter_mut().nth_back(newer) {
+            self.bytes = self.bytes - kept.bytes() + unknown.bytes();
+            *kept = unknown.clone();
+        }
+        Some((unknown, *stored))
+    }
+
     /// The memory of the events that are kept.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -133,6 +168,12 @@ impl History {
 
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().map(|event| &**event)
+    }
+
+    /// The events after the last unknown one.
+    pub fn events_without_gap(&self) -> impl Iterator<Item = &Event> {
+        let last_unknown = self.events.iter().rposition(|event| event.is_unknown());
+        self.events().skip(last_unknown.map_or(0, |at| at + 1))
     }
 
     /// The checksum over all events up to the last one. Members that have applied the same writes have the same one.

@@ -81,11 +81,19 @@ impl Tree {
         self.encoded.clear();
         let stored = StoredEvent { sum, bytes };
         self.history.push(event.clone(), stored);
-        // The new event takes the slot of that one.
-        if self.unsaved.len() == EVENTS_MAX {
-            self.unsaved.pop_front();
-        }
+        // The new event takes the slot of those.
+        let is_replaced = |old: &mut EventRecord| old.event.index + EVENTS_MAX as u64 <= event.index;
+        while self.unsaved.pop_front_if(is_replaced).is_some() {}
         self.unsaved.push_back(EventRecord { event, stored });
+        let len_of = |unknown: &Event| {
+            let mut record = Vec::new();
+            encode::event(unknown, &mut record);
+            record.len() + CHECKSUM_BYTES
+        };
+        while let Some((event, stored)) = self.history.forget_oldest_large(len_of) {
+            self.unsaved.retain(|old| old.event.index != event.index);
+            self.unsaved.push_back(EventRecord { event, stored });
+        }
     }
 
     /// Reads the tree from the file. See [`Tree::limit_history`] for the limit.

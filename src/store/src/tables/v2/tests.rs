@@ -331,6 +331,40 @@ fn a_limit_shortens_the_history_but_changes_no_record_or_checksum() {
 }
 
 #[test]
+fn large_events_give_way_to_newer_ones_and_keep_their_checksums() {
+    let mut file = std::collections::BTreeMap::new();
+    let mut tree = Tree::new(0);
+    let mut checksums = Vec::new();
+    for index in 1..=1100 {
+        let len = if index % 4 == 0 { 200_000 } else { 10 };
+        tree.set(format!("/{}", index % 4).as_bytes(), write(&"v".repeat(len)))
+            .unwrap();
+        checksums.push(tree.history().checksum_at(index));
+        if index % 7 == 0 || index == 1100 {
+            let mut records = Vec::new();
+            tree.take_records(&mut records);
+            let events = records
+                .into_iter()
+                .filter(|(_, name, _)| super::records::is_event(name));
+            file.extend(events.map(|(_, name, record)| (name, record.unwrap().encode())));
+        }
+    }
+    let cost = |record: &bytes::Bytes| crate::backend::record_file_bytes(3, record.len());
+    let stored: usize = file.values().map(cost).sum();
+    assert_eq!(stored, tree.history().stored_bytes());
+    assert!((31 << 20..=32 << 20).contains(&stored), "{stored}");
+    for record in file.into_values() {
+        let event = <quorate_types::proto::quorate::V2Event as prost::Message>::decode(record).unwrap();
+        assert!(event.index > 100);
+        assert_eq!(Some(event.sum), checksums[event.index as usize - 1]);
+    }
+    let has = |index| tree.history().first_since(b"/0", false, index).is_ok();
+    assert!(!has(700) && has(800));
+    let first = tree.history().events_without_gap().next().unwrap().index;
+    assert!(has(first) && !has(first - 1));
+}
+
+#[test]
 fn a_listing_is_cancelled_only_when_it_keeps_too_many_old_nodes() {
     let mut tree = Tree::new(0);
     tree.limit_history(100_000);
