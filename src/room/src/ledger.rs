@@ -21,6 +21,8 @@ const STALL_MIN: Duration = Duration::from_secs(5);
 /// What a process needs to take a peer's snapshot or to defragment. Each stalled response holds a few MB that no share counts.
 const SPARE_MEMORY_MIN: u64 = 24 << 20;
 
+/// With less free space, writes use the rest up before a stalled response reaches its deadline.
+const TIGHT_VOLUME_BYTES: u64 = 256 << 20;
 /// So many times the queued changes must be free.
 const QUEUED_PART: u64 = 16;
 
@@ -104,7 +106,11 @@ impl Ledger {
             Pressure::Critical => true,
         };
         if self.is_removing {
-            let holds_rows = |read: &&Read| is_urgent && read.revision.is_some_and(|at| at < self.compacted);
+            let holds_rows = |read: &&Read| {
+                // A stalled one would hold its rows until the file has taken all the room, which a file does not give back.
+                let gives_way = is_urgent || read.stalled_for >= STALL_MIN;
+                gives_way && read.revision.is_some_and(|at| at < self.compacted)
+            };
             return Some(match self.overdue_reads().find(holds_rows) {
                 Some(read) => Step::EndRead { id: read.id, cause },
                 None => Step::AwaitRemoval { is_urgent },
@@ -137,11 +143,15 @@ impl Ledger {
         self.reads.iter().filter(|read| read.age >= READ_GRACE)
     }
 
-    /// Whether the read has cost more space than is left. A snapshot of a full member that takes no writes costs none.
+    /// Whether the read has cost more space than is left, or is about to. A snapshot of a full member that takes no writes costs none.
     fn fills_volume(&self, read: &Read) -> bool {
         let (Some(before), Some(available)) = (read.file_bytes, self.volume.available) else {
             return false;
         };
+        // Otherwise each stalled snapshot would enlarge the file a little more, until the log has no room.
+        if read.stalled_for >= STALL_MIN && available < TIGHT_VOLUME_BYTES && self.revision > self.settled_revision {
+            return true;
+        }
         // A file shrinks when another one replaces it, and the read keeps the old one.
         let held = match self.volume.file.checked_sub(before) {
             None if self.volume.file < before / 8 * 7 => before,

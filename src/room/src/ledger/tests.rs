@@ -19,6 +19,7 @@ fn ledger(usage: Usage) -> Ledger {
         settled_revision: 950,
         compacted: -1,
         may_compact: true,
+        memory_limit: 1 << 30,
         ..Ledger::default()
     }
 }
@@ -97,6 +98,12 @@ fn a_read_ends_only_if_writes_need_its_rows() {
     assert_eq!(step(80 * MB, &[read(1, 60, 10)]), waits(false));
     assert_eq!(step(99 * MB, &[read(1, 60, 500), read(2, 0, 10)]), waits(true));
     let cause = Resource::Quota;
+    let stalled = |revision| Read {
+        stalled_for: Duration::from_secs(5),
+        ..read(1, 60, revision)
+    };
+    assert_eq!(step(80 * MB, &[stalled(10)]), Some(Step::EndRead { id: 1, cause }));
+    assert_eq!(step(80 * MB, &[stalled(500)]), waits(false));
     assert_eq!(
         step(99 * MB, &[read(1, 60, 500), read(2, 9, 20), read(3, 5, 10)]),
         Some(Step::EndRead { id: 2, cause })
@@ -142,7 +149,33 @@ fn queued_changes_are_committed_early_only_near_a_limit() {
 }
 
 #[test]
-fn a_snapshot_ends_only_if_it_has_cost_more_than_is_left() {
+fn a_stalled_snapshot_ends_if_writes_go_on_and_the_volume_is_tight() {
+    let is_ended = |available: u64, settled_revision| {
+        let snapshot = Read {
+            stalled_for: Duration::from_secs(5),
+            revision: None,
+            file_bytes: Some(100 * MB),
+            ..read(1, 60, 0)
+        };
+        let volume = Volume {
+            file: 100 * MB,
+            available: Some(available * MB),
+            ..Volume::default()
+        };
+        let ledger = Ledger {
+            volume,
+            settled_revision,
+            reads: vec![snapshot],
+            ..ledger(quota(0, 0))
+        };
+        ledger.next_step().is_some()
+    };
+    assert!(is_ended(200, 950));
+    assert!(!is_ended(2000, 950) && !is_ended(200, 1000));
+}
+
+#[test]
+fn a_snapshot_that_is_read_ends_only_if_it_has_cost_more_than_is_left() {
     let is_ended = |file: u64, available: u64| {
         let snapshot = Read {
             revision: None,
