@@ -34,15 +34,15 @@ pub struct Revocation {
     pub token: CancellationToken,
     /// The call has changed nothing, so the client may repeat it.
     pub is_read: bool,
-    /// Counts the steps that the client has taken, so that the member can tell a stalled response from a long one.
+    /// Counts the steps that have begun, so that the member can tell a stalled response from a long one.
     pub steps: Arc<AtomicU64>,
 }
 
 impl Revocation {
     /// Runs one step of sending, unless the response is revoked meanwhile.
     pub async fn step<T>(&self, step: impl Future<Output = T>) -> Result<T, Status> {
-        let stepped = self.token.run_until_cancelled(step).await;
         self.steps.fetch_add(1, Ordering::Relaxed);
+        let stepped = self.token.run_until_cancelled(step).await;
         stepped.ok_or_else(|| self.status())
     }
 

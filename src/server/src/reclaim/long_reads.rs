@@ -72,7 +72,8 @@ impl LongReads {
     pub(super) fn list(&self) -> Vec<Read> {
         let read = |(id, entry): (&u64, &mut Entry)| {
             let steps = entry.revocation.steps.load(Ordering::Relaxed);
-            if steps != entry.progress.0 {
+            // Before the first step, it is the member that takes its time, as when it measures a snapshot.
+            if steps == 0 || steps != entry.progress.0 {
                 entry.progress = (steps, Instant::now());
             }
             Read {
@@ -112,5 +113,28 @@ pub async fn unless_revoked<T>(read: Option<&LongRead>, step: impl Future<Output
 impl Drop for LongRead {
     fn drop(&mut self) {
         self.reads.0.lock().open.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_read_stalls_only_after_its_first_step_has_begun() {
+        const WAIT: Duration = Duration::from_millis(200);
+        let reads = LongReads::default();
+        let read = reads.begin(None, None);
+        tokio::time::sleep(WAIT).await;
+        let listed = reads.list()[0];
+        assert!(listed.stalled_for + WAIT / 2 < listed.age);
+        let stall = async {
+            reads.list();
+            tokio::time::sleep(WAIT).await;
+            reads.list()[0].stalled_for
+        };
+        assert!(unless_revoked(Some(&read), stall).await.unwrap() >= WAIT);
     }
 }
