@@ -197,7 +197,7 @@ fn a_stop_completes_accepted_commands() {
     );
 }
 
-/// Disks with room for three log segments. The store commits so rarely that it doesn't let the log be purged.
+/// Disks with room for three log segments. The store commits only when it is asked to.
 fn small() -> Disks {
     Disks {
         log_options: Some(quorate_wal::Options {
@@ -209,10 +209,13 @@ fn small() -> Disks {
     }
 }
 
-/// Starts a node whose proposals don't expire. On a busy machine, the last clients of [`fill`] wait longer than the
-/// default lifetime, and would get a timeout instead of the refusal.
-fn start_without_expiry(disks: &Disks) -> Arc<Node> {
-    let options = options();
+/// Starts a node that refuses each client of [`fill`]. It purges nothing, because a purge would make room for the last
+/// clients again and again. Its proposals don't expire, because on a busy machine those clients would get a timeout.
+fn start_for_fill(disks: &Disks) -> Arc<Node> {
+    let options = Options {
+        purge_interval: Duration::from_secs(3600),
+        ..options()
+    };
     let clocks = Arc::new(Clocks::new(options.identity.boot, LONG));
     disks.try_start(Options { clocks, ..options }).unwrap()
 }
@@ -254,7 +257,7 @@ async fn once_there_is_room(node: &Node) {
 #[test]
 fn disk_full_recovers_by_itself() {
     let disks = small();
-    let node = start_without_expiry(&disks);
+    let node = start_for_fill(&disks);
     runtime().block_on(async {
         disks.log.set_capacity(Some(disks.log.used() + (24 << 20)));
         let acknowledged = fill(&node).await;
@@ -277,7 +280,7 @@ fn disk_full_recovers_by_itself() {
 #[test]
 fn a_slow_disk_that_fills_up_keeps_room_for_deletes() {
     let disks = small();
-    let node = start_without_expiry(&disks);
+    let node = start_for_fill(&disks);
     runtime().block_on(async {
         disks.log.set_capacity(Some(disks.log.used() + (9 << 20)));
         disks.log.slow_syncs(Duration::from_millis(400));
@@ -289,20 +292,19 @@ fn a_slow_disk_that_fills_up_keeps_room_for_deletes() {
     node.stop(LONG);
 }
 
-/// On a full disk the log is purged even if it has few entries, and the freed space is used again.
+/// On a full disk the log is purged even if it has few entries and the store is quiet, and the freed space is used again.
 #[test]
 fn a_full_disk_purges_the_log() {
     let disks = small();
-    let node = start_without_expiry(&disks);
+    let node = disks.start();
     runtime().block_on(async {
         disks.log.set_capacity(Some(disks.log.used() + (24 << 20)));
-        fill(&node).await;
         let first = node.log_first();
-        node.store().flush().unwrap();
-        node.propose(&delete("0/0")).await.unwrap();
-        node.store().flush().unwrap();
-        until("the log is purged", || node.log_first() > first);
-        once_there_is_room(&node).await;
+        // Together, these puts take twice the free space.
+        for _ in 0..500 {
+            once_there_is_room(&node).await;
+        }
+        assert!(node.log_first() > first);
     });
     node.stop(LONG);
 }
