@@ -156,6 +156,11 @@ impl SnapshotSender {
             biased;
             response = &mut responses => response?,
             done = sending => {
+                // If the store can't be read, the head may not have left yet. A peer that has asked for this snapshot would
+                // then wait for it in vain, so it must see the transfer begin and end.
+                if matches!(done, Err(PeerError::Unreachable { .. })) && stream.send_data(Bytes::new(), true).is_ok() {
+                    let _ = tokio::time::timeout(ACKNOWLEDGE_TIMEOUT, &mut responses).await;
+                }
                 sent = Some(done?);
                 tokio::time::timeout(INSTALL_TIMEOUT, responses).await.map_err(|_| PeerError::Lost { to })??
             }
