@@ -10,6 +10,7 @@
 //! * [`selection`] — which keys a template sees; [`source`] — reads and watches them in both APIs;
 //! * [`functions`] — what templates can call, with [`datetime`] and [`path`]; [`non_utf8`] — values that are not UTF-8.
 
+mod builtins;
 mod confdir;
 mod datetime;
 mod functions;
@@ -19,6 +20,7 @@ mod resource;
 mod selection;
 mod shell;
 mod source;
+mod syntax;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,13 +1,15 @@
-//! Numbers, booleans and durations as Go's standard library reads and prints them. Settings accept what etcd accepts,
+//! Numbers, booleans, strings and durations as Go's standard library reads and prints them. Settings accept what etcd accepts,
 //! and log lines, error texts and metrics pages equal etcd's.
 
 mod duration;
 mod float;
 mod parse;
+mod string;
 
 pub use duration::GoDuration;
 pub use float::GoFloat;
 pub use parse::{NumberError, parse_bool, parse_decimal, parse_duration, parse_int, parse_uint};
+pub use string::unquote;
 
 /// Formats texts as Go prints a list of strings.
 pub fn quoted_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {

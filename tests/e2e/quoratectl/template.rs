@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_kit::requires;
 use quorate_kit::wait::until;
 
-use super::{fails, ok, program};
+use super::{ok, program};
 use crate::support::start;
 
 #[test]
@@ -91,14 +91,13 @@ fn the_directory_of_confd_is_understood() {
 }
 
 #[test]
-fn a_template_in_latin_1_is_refused_with_its_name_and_line() {
+fn a_template_in_latin_1_keeps_its_bytes() {
     let own = start();
     let endpoints = format!("--endpoints={}", own.node.config.client_url());
     let src = own.dir.path().join("app.tmpl");
     let dest = own.dir.path().join("app.conf");
     fs::write(&src, b"port=80\n# g\xe9n\xe9r\xe9\n").unwrap();
     let files = [format!("--src={}", src.display()), format!("--dest={}", dest.display())];
-    let printed = fails(&["template", &endpoints, &files[0], &files[1], "--keys=/", "--once"]);
-    assert!(printed.contains("app.tmpl: line 2 is not valid UTF-8"), "{printed}");
-    assert!(!dest.exists());
+    ok(&["template", &endpoints, &files[0], &files[1], "--keys=/", "--once"]);
+    assert_eq!(fs::read(dest).unwrap(), fs::read(src).unwrap());
 }

@@ -1,6 +1,6 @@
 //! `datetime` and the methods of Go's `time.Time`.
 //!
-//! The template engine has no methods. So a time is the text that Go prints for it, and [`rewrite_methods`] turns
+//! The template engine has no methods. So a time is the text that Go prints for it, and [`super::syntax`] turns
 //! `datetime.UTC.Format "15:04"` into `timeMethod datetime "UTC.Format" "15:04"`.
 
 use anyhow::{Context, Result, bail};
@@ -133,58 +133,4 @@ fn offset<'a>(time: &ZonedDateTime, layout: &'a str) -> Option<(String, &'a str)
     text.retain(|letter| letter != ':' || shape.contains(':'));
     text.truncate(1 + shape.len());
     Some((text, &digits[shape.len()..]))
-}
-
-/// Rewrites the method calls on `datetime`, and on variables that were assigned from it.
-pub fn rewrite_methods(mut template: &str) -> String {
-    let mut rewritten = String::new();
-    let mut receivers = vec!["datetime", "(datetime)"];
-    while let Some(start) = template.find("{{") {
-        rewritten += &template[..start];
-        template = &template[start..];
-        while !template.is_empty() && !template.starts_with("}}") {
-            let (token, rest) = template.split_at(token_len(template));
-            match token
-                .split_once('.')
-                .filter(|(receiver, _)| receivers.contains(receiver))
-            {
-                Some((time, methods)) if methods.ends_with("Format") => {
-                    rewritten += &format!("{METHOD} {time} {methods:?}")
-                }
-                Some((time, methods)) => rewritten += &format!("({METHOD} {time} {methods:?})"),
-                None => rewritten += token,
-            }
-            if token.starts_with('$')
-                && let Some(value) = rest.trim_start().trim_start_matches(':').strip_prefix('=')
-            {
-                receivers.retain(|receiver| *receiver != token);
-                if value.trim_start_matches([' ', '(']).starts_with("datetime") {
-                    receivers.push(token);
-                }
-            }
-            template = rest;
-        }
-    }
-    rewritten + template
-}
-
-/// The length of the comment, string, operand or other character at the start of `action`.
-fn token_len(action: &str) -> usize {
-    let is_operand = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '$' | '.');
-    let mut rest = action.chars();
-    let rest = match rest.next() {
-        Some('/') if action.starts_with("/*") => action.split_once("*/").unwrap_or_default().1,
-        Some('(') if action.starts_with("(datetime).") => action["(datetime)".len()..].trim_start_matches(is_operand),
-        Some(quote @ ('"' | '\'' | '`')) => {
-            while let Some(letter) = rest.next().filter(|letter| *letter != quote) {
-                if letter == '\\' && quote != '`' {
-                    rest.next();
-                }
-            }
-            rest.as_str()
-        }
-        Some(letter) if is_operand(letter) => action.trim_start_matches(is_operand),
-        _ => rest.as_str(),
-    };
-    action.len() - rest.len()
 }

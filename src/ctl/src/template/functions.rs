@@ -14,9 +14,10 @@ use gtmpl_ng::{Context, Func, FuncError, Limits, Template, Value};
 use quorate_client::srv;
 use quorate_os::{dns, hosts};
 
-use super::datetime;
+use super::builtins::{BUILTINS, kind};
 use super::non_utf8::{to_bytes, to_text};
 use super::path::{self, Pattern};
+use super::{datetime, syntax};
 
 thread_local! {
     static KEYS: RefCell<BTreeMap<String, String>> = const { RefCell::new(BTreeMap::new()) };
@@ -69,7 +70,7 @@ const FUNCTIONS: &[(&str, Func)] = &[
             .map(Value::from)
             .ok_or_else(|| failed(format!("parseBool: {text:?} is neither true nor false")))
     }),
-    ("atoi", |args| number(&text(args.first())).map(Value::from)),
+    ("atoi", |args| number(&one(args)?).map(Value::from)),
     ("add", |args| calculated(args, i64::checked_add)),
     ("sub", |args| calculated(args, i64::checked_sub)),
     ("mul", |args| calculated(args, i64::checked_mul)),
@@ -80,10 +81,12 @@ const FUNCTIONS: &[(&str, Func)] = &[
         let is_missing = std::fs::metadata(one(args)?).is_err_and(|error| error.kind() == ErrorKind::NotFound);
         Ok((!is_missing).into())
     }),
-    ("datetime", |_| Ok(datetime::now().into())),
+    ("datetime", |args| texts::<0>(args).map(|_| datetime::now().into())),
     (datetime::METHOD, |args| {
-        let layout = args.get(2).map(Value::to_string);
-        Ok(datetime::call(&one(args)?, &text(args.get(1)), layout.as_deref())?)
+        let (call, layout) = args.split_at(args.len().min(2));
+        let [time, methods] = texts(call)?;
+        let layout = layout.first().map(text).transpose()?;
+        Ok(datetime::call(&time, &methods, layout.as_deref())?)
     }),
 ];
 
@@ -95,9 +98,10 @@ pub fn render(template: &str, keys: BTreeMap<String, String>) -> Result<String> 
 fn render_with(functions: &[(&str, Func)], template: &str, keys: BTreeMap<String, String>) -> Result<String> {
     // The user has written the template.
     let mut parsed = Template::with_limits(Limits::unlimited());
+    parsed.add_funcs(BUILTINS);
     parsed.add_funcs(functions);
     parsed
-        .parse(datetime::rewrite_methods(template))
+        .parse(syntax::rewrite(template)?)
         .map_err(|error| anyhow!("{error}"))?;
     KEYS.set(keys);
     let rendered = parsed.render(&Context::from(Value::NoValue));
@@ -109,27 +113,32 @@ fn failed(text: String) -> FuncError {
     FuncError::Generic(text)
 }
 
-/// The text of an argument. Numbers are shown as the template would.
-fn text(word: Option<&Value>) -> String {
-    match word {
-        Some(Value::String(text)) => text.clone(),
-        Some(value) => value.to_string(),
-        None => String::new(),
+/// The text of an argument. Unlike in confd, a number or a boolean stands for its text.
+fn text(arg: &Value) -> Result<String, FuncError> {
+    match arg {
+        Value::String(_) | Value::Number(_) | Value::Bool(_) => Ok(arg.to_string()),
+        _ => Err(failed(format!("an argument is {} instead of a text", kind(arg)))),
     }
+}
+
+fn texts<const N: usize>(args: &[Value]) -> Result<[String; N], FuncError> {
+    let texts: Vec<_> = args.iter().map(text).collect::<Result<_, _>>()?;
+    let wrong_number = |_| failed(format!("wrong number of arguments: want {N}, got {}", args.len()));
+    texts.try_into().map_err(wrong_number)
 }
 
 fn one(args: &[Value]) -> Result<String, FuncError> {
-    match args {
-        [_, ..] => Ok(text(args.first())),
-        [] => Err(failed("an argument is missing".to_owned())),
-    }
+    texts(args).map(|[text]| text)
 }
 
 fn two(args: &[Value], result: impl FnOnce(String, String) -> Value) -> FuncResult {
-    match args {
-        [one, other] => Ok(result(text(Some(one)), text(Some(other)))),
-        _ => Err(failed("this function takes two arguments".to_owned())),
-    }
+    texts(args).map(|[one, other]| result(one, other))
+}
+
+/// The first argument, and the second one if there is any.
+fn with_default(args: &[Value]) -> Result<(String, Option<String>), FuncError> {
+    let (first, defaults) = args.split_at(args.len().min(1));
+    Ok((one(first)?, defaults.first().map(text).transpose()?))
 }
 
 fn number(text: &str) -> Result<i64, FuncError> {
@@ -137,11 +146,8 @@ fn number(text: &str) -> Result<i64, FuncError> {
 }
 
 fn calculated(args: &[Value], result: impl FnOnce(i64, i64) -> Option<i64>) -> FuncResult {
-    let [one, other] = args else {
-        return Err(failed("this function takes two numbers".to_owned()));
-    };
-    let result = result(number(&text(Some(one)))?, number(&text(Some(other)))?);
-    result
+    let [one, other] = texts(args)?;
+    result(number(&one)?, number(&other)?)
         .map(Value::from)
         .ok_or_else(|| failed("the result is no number".to_owned()))
 }
@@ -171,13 +177,9 @@ fn get(args: &[Value]) -> FuncResult {
 
 /// With a second argument, that is the value of a key that does not exist.
 fn getv(args: &[Value]) -> FuncResult {
-    let key = one(args)?;
+    let (key, default) = with_default(args)?;
     let found = KEYS.with_borrow(|keys| keys.get(&key).cloned());
-    match (found, args.get(1)) {
-        (Some(value), _) => Ok(value.into()),
-        (None, Some(default)) => Ok(default.clone()),
-        (None, None) => Err(missing(&key)),
-    }
+    found.or(default).map(Value::from).ok_or_else(|| missing(&key))
 }
 
 fn matching<T>(args: &[Value], shown: impl Fn(&str, &str) -> T) -> Result<Vec<T>, FuncError> {
@@ -228,10 +230,10 @@ fn subdirectory_name(directory: &str, key: &str) -> Option<String> {
 }
 
 fn getenv(args: &[Value]) -> FuncResult {
-    let value = std::env::var_os(one(args)?).filter(|value| !value.is_empty());
-    Ok(value
-        .map_or_else(|| text(args.get(1)), |value| to_text(value.as_encoded_bytes()))
-        .into())
+    let (name, default) = with_default(args)?;
+    let value = std::env::var_os(name).filter(|value| !value.is_empty());
+    let value = value.map(|value| to_text(value.as_encoded_bytes()));
+    Ok(value.or(default).unwrap_or_default().into())
 }
 
 fn split(text: &str, separator: &str) -> Vec<String> {
@@ -258,8 +260,8 @@ fn sort_by_length(args: &[Value]) -> FuncResult {
     };
     let mut items = items.clone();
     items.sort_by_cached_key(|item| match item {
-        Value::Object(pair) => text(pair.get("Key")).len(),
-        item => text(Some(item)).len(),
+        Value::Object(pair) => pair.get("Key").map_or(0, |key| key.to_string().len()),
+        item => item.to_string().len(),
     });
     Ok(Value::Array(items))
 }
@@ -283,10 +285,9 @@ fn lookup_ip(args: &[Value], is_selected: fn(&IpAddr) -> bool) -> FuncResult {
 }
 
 fn lookup_srv(args: &[Value]) -> FuncResult {
-    let name = match args {
-        [service, protocol, name] if format!("{service}{protocol}").is_empty() => name.to_string(),
+    let name = match texts(args)? {
+        [service, protocol, name] if service.is_empty() && protocol.is_empty() => name,
         [service, protocol, name] => format!("_{service}._{protocol}.{name}"),
-        _ => return Err(failed("lookupSRV takes a service, a protocol and a domain".to_owned())),
     };
     let mut targets = match tokio::runtime::Handle::current().block_on(srv::lookup(&name)) {
         Ok(targets) => targets,
@@ -308,8 +309,8 @@ fn lookup_srv(args: &[Value]) -> FuncResult {
 fn join(args: &[Value]) -> FuncResult {
     match args {
         [Value::Array(items), between] => {
-            let items: Vec<_> = items.iter().map(|item| text(Some(item))).collect();
-            Ok(items.join(&text(Some(between))).into())
+            let items: Vec<_> = items.iter().map(text).collect::<Result<_, _>>()?;
+            Ok(items.join(&text(between)?).into())
         }
         _ => Err(failed("join takes a list and a text".to_owned())),
     }
@@ -317,12 +318,7 @@ fn join(args: &[Value]) -> FuncResult {
 
 /// `replace TEXT OLD NEW COUNT`; a negative count replaces all.
 fn replace(args: &[Value]) -> FuncResult {
-    let [whole, old, new, count] = args else {
-        return Err(failed(
-            "replace takes a text, an old part, a new part and a number".to_owned(),
-        ));
-    };
-    let [whole, old, new, count] = [whole, old, new, count].map(|word| text(Some(word)));
+    let [whole, old, new, count] = texts(args)?;
     Ok(match usize::try_from(number(&count)?) {
         Ok(count) => whole.replacen(&old, &new, count),
         Err(_) => whole.replace(&old, &new),
@@ -356,8 +352,11 @@ fn map(args: &[Value]) -> FuncResult {
     if !args.len().is_multiple_of(2) {
         return Err(failed("map takes pairs of a name and a value".to_owned()));
     }
-    let pairs = args.chunks(2).map(|pair| (text(pair.first()), pair[1].clone()));
-    Ok(Value::Map(pairs.collect()))
+    let pairs = args.chunks(2).map(|pair| match &pair[1] {
+        Value::NoValue => Ok((text(&pair[0])?, Value::Nil)),
+        value => Ok((text(&pair[0])?, value.clone())),
+    });
+    pairs.collect::<Result<_, _>>().map(Value::Map)
 }
 
 fn reverse(args: &[Value]) -> FuncResult {
@@ -376,11 +375,8 @@ fn base64_decode(args: &[Value]) -> FuncResult {
 }
 
 fn seq(args: &[Value]) -> FuncResult {
-    let [first, last] = args else {
-        return Err(failed("seq takes the first and the last number".to_owned()));
-    };
-    let numbers = number(&text(Some(first)))?..=number(&text(Some(last)))?;
-    Ok(numbers.collect::<Vec<_>>().into())
+    let [first, last] = texts(args)?;
+    Ok(Vec::from_iter(number(&first)?..=number(&last)?).into())
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use quorate_os::atomic_file::{self, StagedFile};
+use quorate_types::encoding;
 
 use super::selection::Selection;
 use super::source::Values;
 use super::{functions, non_utf8, shell};
 use crate::progress::note;
-use crate::text_file;
 
 const PERMISSION_BITS: u32 = 0o7777;
 /// As in confd, because the program that reads the file often runs as another user. The umask applies.
@@ -47,7 +47,7 @@ impl Resource {
     /// Blocks while the commands run.
     pub fn update(&self, values: Values, dry_run: bool) -> Result<()> {
         let has_no_keys = values.is_empty() && !self.keys.is_empty();
-        let text = functions::render(&text_file::read(&self.src)?, values);
+        let text = functions::render(&self.template()?, values);
         let content = non_utf8::to_bytes(&text.with_context(|| format!("render {}", self.src.display()))?);
         let dest = self.dest.display();
         if !self.is_current(&content) {
@@ -66,6 +66,16 @@ impl Resource {
             }
         }
         if dry_run { Ok(()) } else { self.reload_if_pending() }
+    }
+
+    /// As in confd, a byte that is not UTF-8 reaches the file as it is.
+    fn template(&self) -> Result<String> {
+        let context = || format!("read {}", self.src.display());
+        let mut bytes = fs::read(&self.src).with_context(context)?;
+        if !encoding::is_utf16(&bytes) {
+            bytes = non_utf8::to_text(&bytes).into();
+        }
+        encoding::text(&bytes).with_context(context)
     }
 
     fn is_current(&self, content: &[u8]) -> bool {
