@@ -46,7 +46,9 @@ pub struct Catalog {
     pub(crate) problems: Vec<String>,
     /// The one of them that may hide the latest state.
     pub(crate) latest_problem: Option<String>,
-    /// The objects that a download has found corrupt.
+    /// The numbers of the descriptions that are in an archive tier. `bases` lacks them.
+    pub offline_bases: Vec<u64>,
+    /// The objects that a download has found corrupt or offline.
     corrupt: RefCell<BTreeSet<String>>,
 }
 
@@ -80,6 +82,11 @@ impl Catalog {
             .chain(self.base_data.values())
             .map(|listed| listed.bytes)
             .sum()
+    }
+
+    /// When the store got the newest base, by its own clock.
+    pub(crate) fn last_base_micros(&self) -> Option<i64> {
+        self.base_data.values().map(|listed| listed.modified_micros).max()
     }
 
     /// The number of the last segment that was written, whether it still exists or not.
@@ -159,9 +166,9 @@ impl Catalog {
         Ok(listed)
     }
 
-    /// Keeps a corrupt object out of the ranges.
+    /// Keeps a corrupt or offline object out of the ranges.
     pub(crate) fn remember(&self, name: &str, error: &Error) {
-        if let Error::Corrupt(_) = error {
+        if let Error::Corrupt(_) | Error::Offline(_) = error {
             self.corrupt.borrow_mut().insert(name.to_owned());
         }
     }

@@ -13,6 +13,9 @@ pub enum Error {
     /// The store has responded, and an object is missing, truncated or changed.
     #[error("{0}")]
     Corrupt(String),
+    /// An object is in an archive tier. A retry does not help, but it may be intact.
+    #[error("{0}")]
+    Offline(String),
     /// The given keys do not decrypt an object.
     #[error("{0}")]
     WrongKey(String),
@@ -67,6 +70,7 @@ impl Error {
     fn message(&mut self) -> &mut String {
         let (Self::Unavailable(text)
         | Self::Corrupt(text)
+        | Self::Offline(text)
         | Self::WrongKey(text)
         | Self::Local(text)
         | Self::Refused(text)) = self;

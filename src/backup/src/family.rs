@@ -1,7 +1,7 @@
 //! All lineages at a location. The first one may be at the top; the others have a directory each.
 //!
 //! A lineage *supersedes* those that were there when its backup began, for as long as they get no further moment. So the
-//! latest state follows a restore, and becomes ambiguous if two clusters have lived side by side. No clock takes part.
+//! latest state follows a restore, and becomes ambiguous if two clusters have lived side by side. No cluster's clock takes part.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use quorate_store::planted;
 use quorate_stream::Reporter;
 
 use crate::catalog::{Catalog, Depth};
-use crate::headers::parse_lineage_name;
+use crate::headers::{BASE_DATA, parse_lineage_name};
 use crate::store::Store;
 use crate::writer::branches;
 use crate::{Error, Result, Target};
@@ -64,11 +64,21 @@ impl Family {
         let names = names.iter().filter(|name| parse_lineage_name(name).is_some());
         let mut lineages = Vec::new();
         let mut unreadable = Vec::new();
+        let mut archived = Vec::new();
         for store in [root.clone()].into_iter().chain(names.map(|name| root.below(name))) {
             match Catalog::find(&store, depth).await {
                 Ok(catalog) => lineages.extend(catalog),
                 Err(error @ Error::Corrupt(_)) => unreadable.push(error),
+                Err(error @ Error::Offline(_)) => archived.push((store, error)),
                 Err(error) => return Err(error),
+            }
+        }
+        // Only the store's clock tells whether an archived lineage could have the latest state.
+        let last_base_micros = lineages.iter().filter_map(Catalog::last_base_micros).max();
+        for (store, error) in archived {
+            let bases = store.list(BASE_DATA, 0).await?;
+            if bases.values().map(|listed| listed.modified_micros).max() >= last_base_micros {
+                unreadable.push(error);
             }
         }
         lineages.sort_by_key(|lineage| {
@@ -103,6 +113,12 @@ impl Family {
     pub fn histories_of(&self, name: &str) -> impl Iterator<Item = &Catalog> {
         let is_own = move |lineage: &&Catalog| branches::is_of(&lineage.manifest, name);
         self.lineages.iter().filter(is_own)
+    }
+
+    /// The lineages that no other one supersedes.
+    pub(crate) fn current(&self) -> impl Iterator<Item = &Catalog> {
+        let is_current = |old: &&Catalog| !self.lineages.iter().any(|new| replaces(new, old, Target::Latest));
+        self.lineages.iter().filter(is_current)
     }
 
     pub fn unreadable(&self) -> &[Error] {

@@ -102,6 +102,9 @@ pub struct Manifest {
     pub predecessors: Option<Vec<Predecessor>>,
     #[serde(default)]
     pub clock_jumps: Vec<Jump>,
+    /// The host and port of each peer URL when the last writer started. Empty before release 0.6.
+    #[serde(default)]
+    pub peers: Vec<String>,
 }
 
 impl Manifest {

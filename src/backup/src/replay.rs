@@ -63,7 +63,10 @@ pub fn with_older_bases<T, E>(
         let done = attempt();
         match (base, usable_base()) {
             (Some(base), Some(older)) if done.is_err() && base != older => {
-                reporter.note(&format!("warning: {} is corrupt; using an older base", base.data));
+                reporter.note(&format!(
+                    "warning: {} is corrupt or offline; using an older base",
+                    base.data
+                ));
             }
             _ => return done,
         }
@@ -123,7 +126,7 @@ impl<'a> Replay<'a> {
         let downloaded = runtime.block_on(replay.download(&mut cursor, &mut spool));
         let last_good = format!("The last good moment is {}", cursor.moment);
         match downloaded {
-            Ok(_) | Err(Error::Corrupt(_) | Error::WrongKey(_)) if cursor.has_reached_target() => {}
+            Ok(_) | Err(Error::Corrupt(_) | Error::Offline(_) | Error::WrongKey(_)) if cursor.has_reached_target() => {}
             Ok(Stop::End) if target == Target::Latest => {}
             Ok(_) if target == Target::Latest => {
                 return Err(
@@ -295,7 +298,7 @@ async fn out_of_range(catalog: &Catalog, target: Target) -> Error {
         .iter()
         .map(|range| format!("{} to {}", range.from, range.to))
         .collect();
-    Error::Refused(if ranges.is_empty() {
+    let error = Error::Refused(if ranges.is_empty() {
         format!(
             "the backup does not reach {target}: {} has no base yet",
             catalog.store.location
@@ -305,5 +308,9 @@ async fn out_of_range(catalog: &Catalog, target: Target) -> Error {
             "the backup does not reach {target}. It covers {}",
             ranges.join(", and ")
         )
-    })
+    });
+    match catalog.offline_bases.len() {
+        0 => error,
+        count => error.followed_by(format!("{count} more bases are in an archive tier")),
+    }
 }

@@ -1,5 +1,6 @@
 //! The place of a backup: a [`directory`], or a prefix in a [`bucket`] of S3, Google Cloud Storage or Azure.
 
+mod answers;
 mod bucket;
 mod directory;
 mod http;
@@ -16,6 +17,7 @@ use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
 use quorate_stream::Reporter;
 use url::Url;
 
+use self::answers::Answer;
 use self::bucket::Bucket;
 use crate::headers::PROBE;
 use crate::{Error, Result};
@@ -45,7 +47,7 @@ enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Listed {
     pub bytes: u64,
-    modified_micros: i64,
+    pub modified_micros: i64,
 }
 
 impl Store {
@@ -159,13 +161,19 @@ impl Store {
         let created = self.create(PROBE, CONTENT).await;
         created.map_err(|error| match self.kind {
             Kind::Directory { .. } => error.followed_by("A backup needs a file system with locks or hard links"),
+            _ if Answer::of(&error.to_string()) == Some(Answer::Unsupported) => error
+                .followed_by("A backup needs conditional writes (If-None-Match): use another server, or a directory"),
             _ => error,
         })?;
-        self.put(PROBE, CONTENT).await.map_err(|error| {
-            error.followed_by(
-                "A backup has to replace objects: use a bucket with versioning instead of a retention policy",
-            )
-        })?;
+        match self.put(PROBE, CONTENT).await {
+            // Azure replaces no archived object.
+            Ok(()) | Err(Error::Offline(_)) => {}
+            Err(error) => {
+                return Err(error.followed_by(
+                    "A backup has to replace objects: use a bucket with versioning instead of a retention policy",
+                ));
+            }
+        }
         if self.create(PROBE, "overwritten\n".into()).await? {
             return Err(Error::Refused(format!(
                 "{location} ignores conditional writes (If-None-Match), so two writers could overwrite each other's \
@@ -180,7 +188,13 @@ impl Store {
     }
 
     fn failure(&self, verb: &str, name: &str, error: object_store::Error) -> Error {
-        Error::Unavailable(format!("{verb} {name} in {}: {error}", self.location))
+        let location = &self.location;
+        match Answer::of(&error.to_string()) {
+            Some(Answer::Offline) => Error::Offline(format!(
+                "{name} in {location} is in an archive tier, and can't be read until you bring it back"
+            )),
+            _ => Error::Unavailable(format!("{verb} {name} in {location}: {error}")),
+        }
     }
 
     /// `None` if the object does not exist.
@@ -227,7 +241,11 @@ impl Store {
             Err(_) if self.is_locked() => false,
             Err(error) => return Err(self.failure("write", name, error)),
         };
-        match self.get(name).await? {
+        let existing = match self.get(name).await {
+            Err(Error::Offline(_)) => return Ok(false),
+            existing => existing?,
+        };
+        match existing {
             Some(existing) if existing != object => Ok(false),
             // An earlier attempt has succeeded without a response.
             Some(_) if exists && !self.is_locked() => Ok(true),

@@ -7,7 +7,7 @@ use tokio::runtime::Runtime;
 
 use crate::catalog::Catalog;
 use crate::encryption::Identities;
-use crate::headers::{Segment, segment_name};
+use crate::headers::{Segment, base_name, segment_name};
 use crate::{Error, Result, object};
 
 const PROBLEMS_SHOWN: usize = 5;
@@ -21,12 +21,18 @@ pub fn verify(
 ) -> Result<()> {
     let mut problems = catalog.problems.clone();
     let mut lacks_key = false;
-    let mut report = |error| {
+    let mut offline = catalog.offline_bases.len();
+    if catalog.offline_bases.contains(&catalog.last_base) {
+        problems.push(format!("{} is in an archive tier", base_name(catalog.last_base)));
+    }
+    // `number` is that of the segment, or of the base's first segment.
+    let mut report = |error, number| {
         lacks_key |= matches!(error, Error::WrongKey(_));
-        let (Error::Corrupt(problem) | Error::WrongKey(problem)) = error else {
-            return Err(error);
-        };
-        problems.push(problem);
+        match error {
+            Error::Offline(_) if number < catalog.last_base => offline += 1,
+            Error::Corrupt(problem) | Error::Offline(problem) | Error::WrongKey(problem) => problems.push(problem),
+            _ => return Err(error),
+        }
         Ok(())
     };
     for base in &catalog.bases {
@@ -36,7 +42,7 @@ pub fn verify(
             Some(identities) => catalog.read_base(runtime, base, identities, reporter, &mut check),
             None => runtime.block_on(catalog.check_base(base)),
         };
-        read.or_else(&mut report)?;
+        read.or_else(|error| report(error, base.first_segment))?;
     }
     let first = catalog.bases.first().map_or(u64::MAX, |base| base.first_segment);
     let last = catalog.last_segment();
@@ -60,8 +66,13 @@ pub fn verify(
         });
         checked
             .inspect_err(|error| catalog.remember(&name, error))
-            .or_else(&mut report)?;
+            .or_else(|error| report(error, number))?;
         reporter.progress("segments", number - first + 1, last - first + 1);
+    }
+    if offline > 0 {
+        reporter.note(&format!(
+            "warning: {offline} old objects are in an archive tier, and were not checked"
+        ));
     }
     // The segments of a chain are of no use before it has a base.
     if let Some(segment) = previous.filter(|segment| catalog.bases.last().is_none_or(|base| base.chain < segment.chain))

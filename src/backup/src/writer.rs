@@ -62,6 +62,8 @@ pub struct Options {
     pub new_base: bool,
     /// The first lineage gets a directory too.
     pub per_lineage: bool,
+    /// The name of a lineage that this cluster may supersede, although it has other peer URLs.
+    pub replaces: Option<String>,
     /// Unix time in milliseconds. Only the retention depends on it.
     pub clock: fn() -> i64,
 }

@@ -21,6 +21,7 @@ impl Catalog {
                 problems.push(problem);
                 Ok(())
             }
+            Err(Error::Offline(_)) => Ok(()),
             other => other,
         };
         for base in &self.bases {
@@ -67,7 +68,7 @@ impl Catalog {
                         break;
                     }
                     Ok((segment, _)) => covered = segment.chain.min(covered) - 1,
-                    Err(Error::Corrupt(_)) => covered -= 1,
+                    Err(Error::Corrupt(_) | Error::Offline(_)) => covered -= 1,
                     Err(error) => return Err(error),
                 }
             }

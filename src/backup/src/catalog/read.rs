@@ -28,11 +28,16 @@ pub enum Depth {
 enum Header<H> {
     Intact(H),
     Corrupt(String),
+    Offline(String),
 }
 
 impl<H: DeserializeOwned> Header<H> {
     async fn read(store: &Store, name: &str) -> Result<Option<Self>> {
-        Ok(store.get(name).await?.map(|object| match object::open(&object) {
+        let object = match store.get(name).await {
+            Err(Error::Offline(text)) => return Ok(Some(Self::Offline(text))),
+            object => object?,
+        };
+        Ok(object.map(|object| match object::open(&object) {
             Ok((header, _)) => Self::Intact(header),
             Err(error) => Self::Corrupt(error.context(name).to_string()),
         }))
@@ -41,7 +46,7 @@ impl<H: DeserializeOwned> Header<H> {
     fn intact(&self) -> Option<&H> {
         match self {
             Self::Intact(header) => Some(header),
-            Self::Corrupt(_) => None,
+            Self::Corrupt(_) | Self::Offline(_) => None,
         }
     }
 }
@@ -52,6 +57,10 @@ impl Catalog {
         // In this order, each object is read before those that it names, so a running writer causes no false alarm.
         let stored = read_manifest(store).await?;
         let head = Header::<Head>::read(store, HEAD).await?;
+        // A running writer replaces the head all the time, so this backup has ended long ago.
+        if let Some(Header::Offline(text)) = head {
+            return Err(Error::Offline(text));
+        }
         let bases = read_bases(store, depth).await?;
         let newest = bases.values().rev().find_map(Header::intact);
         let first = newest
@@ -87,10 +96,14 @@ impl Catalog {
             end: Moment::default(),
             problems: Vec::new(),
             latest_problem: None,
+            offline_bases: Vec::new(),
             corrupt: RefCell::default(),
         };
         for (number, base) in bases {
             catalog.latest_problem = None;
+            if let Header::Offline(_) = base {
+                catalog.offline_bases.push(number);
+            }
             let base = catalog.accept(&base_name(number), base, |base| &base.id);
             catalog.bases.extend(base);
         }
@@ -120,6 +133,11 @@ impl Catalog {
             Header::Intact(header) if *id(&header) == self.manifest.id => return Some(header),
             Header::Intact(_) => format!("{name} belongs to another backup"),
             Header::Corrupt(problem) => problem,
+            // That is no fault, unless it is the newest base.
+            Header::Offline(text) => {
+                self.latest_problem = Some(text);
+                return None;
+            }
         };
         self.problems.push(problem.clone());
         self.latest_problem = Some(problem);
@@ -146,7 +164,7 @@ impl Catalog {
     }
 }
 
-/// `None` if it is missing or corrupt.
+/// `None` if it is missing, corrupt or offline.
 async fn read_manifest(store: &Store) -> Result<Option<Manifest>> {
     let Some(Header::Intact(header)) = Header::<serde_json::Value>::read(store, MANIFEST).await? else {
         return Ok(None);

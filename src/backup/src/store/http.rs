@@ -14,6 +14,8 @@ use quorate_client::http::{Client, Location, Pool, Proxies};
 use quorate_client::{ClientTls, ClientTlsOptions};
 use quorate_stream::Reporter;
 
+use super::answers::Answer;
+
 /// The limit of silence. A response may take longer, because S3 sends spaces for minutes while it completes an upload.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Each MiB of a request extends its timeout by this.
@@ -22,8 +24,9 @@ const TIMEOUT_PER_MIB: Duration = Duration::from_secs(10);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 /// Only a segment with one huge revision comes near it.
 const RESPONSE_BYTES_MAX: usize = 2 << 30;
-/// A server that has never responded gets only this many attempts, because its address is probably wrong.
-const FIRST_CONTACT_ATTEMPTS: u32 = 5;
+/// A server that has never responded gets only this long, because its address is probably wrong. The network of a new pod
+/// may need some seconds.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -36,7 +39,7 @@ pub struct Connector {
 #[derive(Default)]
 struct Server {
     has_responded: bool,
-    failures: u32,
+    first_failure: Option<Instant>,
     warned: Option<Instant>,
 }
 
@@ -58,14 +61,17 @@ impl Connector {
         let server = servers.entry(name.clone()).or_default();
         server.has_responded |= has_responded;
         if let Some(failure) = failure {
-            server.failures = server.failures.saturating_add(1);
+            server.first_failure.get_or_insert_with(Instant::now);
             if server.warned.is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL) {
                 server.warned = Some(Instant::now());
                 self.reporter
                     .note(&format!("warning: a request to {name} has failed: {failure}. Retrying"));
             }
         }
-        server.has_responded || server.failures < FIRST_CONTACT_ATTEMPTS
+        server.has_responded
+            || server
+                .first_failure
+                .is_none_or(|first| first.elapsed() < FIRST_CONTACT_TIMEOUT)
     }
 }
 
@@ -120,10 +126,10 @@ impl HttpService for Service {
         };
         let request = http::Request::from_parts(head, body);
         let mut response = self.connector.pool.send(&location.server, request, timeout).await;
-        // S3 reports a stalled upload with 400, which the library would not retry.
+        // The library decides by the status whether it retries.
         if let Ok(response) = &mut response
-            && response.status() == http::StatusCode::BAD_REQUEST
-            && String::from_utf8_lossy(response.body()).contains("<Code>RequestTimeout</Code>")
+            && !response.status().is_success()
+            && Answer::of(&String::from_utf8_lossy(response.body())) == Some(Answer::Transient)
         {
             *response.status_mut() = http::StatusCode::GATEWAY_TIMEOUT;
         }

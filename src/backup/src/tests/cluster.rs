@@ -70,6 +70,7 @@ impl Disk {
 pub struct Model {
     pub disk: RefCell<Disk>,
     pub clock_offset_ms: Cell<i64>,
+    pub host: Cell<u8>,
     starts: Cell<u64>,
 }
 
@@ -118,6 +119,10 @@ impl Cluster for Model {
 
     async fn present(&self) -> Result<Checkpoint, Error> {
         Ok(self.checkpoint())
+    }
+
+    async fn peer_urls(&self) -> Result<Vec<String>, Error> {
+        Ok(vec![format!("https://host{}:2380", self.host.get())])
     }
 
     async fn prove<E>(&self, compare: impl FnOnce(Checkpoint) -> Result<(), E>) -> Result<(), E> {

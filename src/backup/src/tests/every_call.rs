@@ -12,7 +12,7 @@ use crate::{Error, Target};
 const FAULTS: [Fault; 4] = [Fault::Fail, Fault::FailAfter, Fault::Hang, Fault::Lose];
 
 /// Every second run takes a base.
-fn after_runs(runs: usize) -> World {
+pub fn after_runs(runs: usize) -> World {
     let world = World::new();
     for _ in 0..runs {
         world.wait(4 * HOUR);

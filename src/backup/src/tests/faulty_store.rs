@@ -26,6 +26,8 @@ pub struct FaultyStore {
     pub objects: Arc<InMemory>,
     /// The fault, and the number of requests before it.
     plan: Arc<Mutex<Option<(Fault, i64)>>>,
+    /// The objects in an archive tier, until they are replaced.
+    pub archived: Arc<Mutex<Vec<Path>>>,
 }
 
 impl FaultyStore {
@@ -78,8 +80,11 @@ impl std::fmt::Display for FaultyStore {
 #[async_trait]
 impl ObjectStore for FaultyStore {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        self.serve(Some(path), self.objects.put_opts(path, payload, options))
-            .await
+        let written = self
+            .serve(Some(path), self.objects.put_opts(path, payload, options))
+            .await?;
+        self.archived.lock().unwrap().retain(|archived| archived != path);
+        Ok(written)
     }
 
     async fn put_multipart_opts(&self, path: &Path, _: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
@@ -92,7 +97,14 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
-        self.serve(Some(path), self.objects.get_opts(path, options)).await
+        let object = self.serve(Some(path), self.objects.get_opts(path, options)).await?;
+        if self.archived.lock().unwrap().contains(path) {
+            return Err(Error::PermissionDenied {
+                path: path.to_string(),
+                source: "403 Forbidden: <Error><Code>InvalidObjectState</Code></Error>".into(),
+            });
+        }
+        Ok(object)
     }
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

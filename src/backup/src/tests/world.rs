@@ -140,6 +140,7 @@ impl World {
             once: true,
             new_base: false,
             per_lineage: false,
+            replaces: None,
             clock: || true_time_ms() + CLOCK_OFFSET_MS.get(),
         }
     }

@@ -53,7 +53,7 @@ impl<C: Cluster> Writer<'_, C> {
             let mut progress = Progress::default();
             match self.check_chain(&mut progress).await {
                 Ok(chain) => break (chain, progress),
-                Err(error @ Error::Corrupt(_)) => {
+                Err(error @ (Error::Corrupt(_) | Error::Offline(_))) => {
                     let object = progress.object.take();
                     break (Chain::Corrupt { error, object }, progress);
                 }
@@ -89,7 +89,12 @@ impl<C: Cluster> Writer<'_, C> {
         let base = match catalog.bases.last() {
             Some(base) if base.first_segment == newest => base,
             _ if newest == 0 => return Ok(Chain::NeedsBase),
-            _ => return Err(Error::Corrupt(format!("{} is missing or corrupt", base_name(newest)))),
+            _ => {
+                return Err(Error::Corrupt(format!(
+                    "{} is missing, corrupt or offline",
+                    base_name(newest)
+                )));
+            }
         };
         let intact = Chain::Intact {
             base: Box::new(base.clone()),

@@ -42,7 +42,7 @@ pub async fn begin(own: &[&Catalog], present: &Checkpoint, manifest: &Manifest) 
                 parents.extend((!planted!(OriginalRefused)).then_some((revision, catalog)))
             }
             Ok(Fork::InOwnEpoch) => return Ok(None),
-            Ok(Fork::BeforeBackup) | Err(Error::Corrupt(_)) => {}
+            Ok(Fork::BeforeBackup) | Err(Error::Corrupt(_) | Error::Offline(_)) => {}
             Err(error) => return Err(error),
         }
     }

@@ -59,7 +59,7 @@ impl Buffer {
                 has_heartbeat: segment.revision == segment.moment.revision,
                 ..new_chain
             }),
-            Err(Error::Corrupt(error)) => {
+            Err(Error::Corrupt(error) | Error::Offline(error)) => {
                 reporter.note(&format!("error: {error}. Beginning a new chain with a new base"));
                 Ok(new_chain)
             }

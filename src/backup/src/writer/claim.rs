@@ -29,10 +29,13 @@ pub async fn claim(
     options: &Options,
     reporter: &dyn Reporter,
 ) -> Result<Catalog> {
-    let present = read_present(cluster, options, reporter).await?;
+    let (present, peer_urls) = read_present(cluster, options, reporter).await?;
     let ancestry = present.ancestry.clone().unwrap_or_default();
     let family = Family::read(location, Depth::Newest).await?;
     let mut own = new_manifest(cluster, &ancestry, &family, options);
+    // Without the scheme, because a cluster stays the same when it turns TLS on.
+    let addresses = peer_urls.iter().filter_map(|url| url.rsplit("://").next());
+    own.peers = addresses.map(str::to_owned).collect();
     let name = own.name();
     let histories = Vec::from_iter(family.histories_of(&name));
     let mut existing = branches::continued(&histories, &present);
@@ -56,6 +59,10 @@ pub async fn claim(
         }
         None => {
             check_related(&own, &family)?;
+            // The original of a copy has been here first.
+            if histories.is_empty() {
+                check_takeover(&own, &family, options)?;
+            }
             family.root.below(&own.name())
         }
     };
@@ -89,6 +96,7 @@ pub async fn claim(
     if catalog.name() == own.name() && (catalog.manifest.ancestors.is_empty() || has_fork) {
         catalog.manifest.ancestors = own.ancestors;
     }
+    catalog.manifest.peers = own.peers;
     if *location != family.root.location {
         reporter.note(&format!("this cluster's lineage is in {location}"));
     }
@@ -102,11 +110,17 @@ fn is_exempt(mark: &[u8], catalog: &Catalog, present: &Checkpoint) -> bool {
     is_other && continuity::compare(catalog.end, present) == Relation::Same && !planted!(MarkRefusesAll)
 }
 
-async fn read_present(cluster: &impl Cluster, options: &Options, reporter: &dyn Reporter) -> Result<Checkpoint> {
+/// With the peer URLs.
+async fn read_present(
+    cluster: &impl Cluster,
+    options: &Options,
+    reporter: &dyn Reporter,
+) -> Result<(Checkpoint, Vec<String>)> {
     let mut backoff = BACKOFF;
     let mut failures = 0;
     loop {
-        match cluster.present().await {
+        let read = async { Ok::<_, quorate_stream::Error>((cluster.present().await?, cluster.peer_urls().await?)) };
+        match read.await {
             Ok(present) => return Ok(present),
             Err(error) if error.is_transient() && failures < ONCE_ERRORS_MAX => {
                 reporter.note(&format!("error: {error}. Retrying"))
@@ -133,6 +147,7 @@ fn new_manifest(cluster: &impl Cluster, ancestry: &Ancestry, family: &Family, op
         ancestors: Vec::new(),
         predecessors: Some(predecessors.collect()),
         clock_jumps: Vec::new(),
+        peers: Vec::new(),
     };
     manifest.ancestors = ancestors(&manifest, ancestry, family);
     manifest
@@ -187,6 +202,25 @@ fn check_related(own: &Manifest, family: &Family) -> Result<()> {
             own.name(),
             family.describe(other)
         ))),
+    }
+}
+
+/// A new lineage becomes the location's latest state. So a drill, which is restored beside a cluster that runs on, must stay
+/// out. A cluster that has one of the other's peer URLs can't run beside it.
+fn check_takeover(own: &Manifest, family: &Family, options: &Options) -> Result<()> {
+    let is_replaced = |other: &Catalog| {
+        let peers = &other.manifest.peers;
+        peers.is_empty() || peers.iter().any(|peer| own.peers.contains(peer)) || options.replaces == Some(other.name())
+    };
+    match family.current().last() {
+        Some(other) if !family.current().any(is_replaced) => Err(Error::Refused(format!(
+            "{} has the backup of the cluster at {}, which may still run. Give a copy of that cluster a new location. If this \
+             cluster replaces it, say so with the location {}",
+            family.root.location,
+            other.manifest.peers.join(", "),
+            family.location_of(other)
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_stream::Error;
 use quorate_stream::source::{ProvenConnection, Source, Start};
+use quorate_types::proto::etcdserverpb::MemberListRequest;
 use quorate_types::proto::inspectpb::ReportBackupRequest;
 use quorate_types::proto::quorate::{Changes, Checkpoint};
 use tokio::sync::mpsc;
@@ -31,6 +32,8 @@ pub trait Cluster {
 
     /// A checkpoint with the ancestry, and with every write that was acknowledged before the call.
     async fn present(&self) -> Result<Checkpoint, Error>;
+
+    async fn peer_urls(&self) -> Result<Vec<String>, Error>;
 }
 
 impl Cluster for Source {
@@ -59,6 +62,14 @@ impl Cluster for Source {
 
     async fn present(&self) -> Result<Checkpoint, Error> {
         Source::present(self).await.map_err(|error| leave_endpoint(self, error))
+    }
+
+    async fn peer_urls(&self) -> Result<Vec<String>, Error> {
+        let list = self.client()?.send(MemberListRequest::default());
+        let list = list
+            .await
+            .map_err(|status| leave_endpoint(self, Error::Source(status)))?;
+        Ok(list.members.into_iter().flat_map(|member| member.peer_ur_ls).collect())
     }
 
     async fn report(&self, time_ms: i64) {

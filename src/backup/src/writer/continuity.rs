@@ -70,7 +70,7 @@ pub async fn find_last_row(catalog: &Catalog, revision: i64) -> Result<Option<u3
     };
     match search.await {
         // The audit reports it.
-        Err(Error::Corrupt(_)) => Ok(None),
+        Err(Error::Corrupt(_) | Error::Offline(_)) => Ok(None),
         found => Ok(found?
             .filter(|row| row.revision == revision)
             .map(|row| hash(&row, false))),

@@ -26,7 +26,13 @@ impl<C: Cluster> Writer<'_, C> {
             self.changed.send_replace(());
             // First, because it has the jumps of the clock within the segment.
             if self.stored.borrow().manifest.as_ref() != Some(&manifest) {
-                self.put_header(MANIFEST, &manifest).await?;
+                let object = object::of_header(&manifest)?;
+                self.retry(async || match self.store.put(MANIFEST, object.clone()).await {
+                    // Azure replaces no archived object. Readers then take the head's copy.
+                    Err(Error::Offline(_)) => Ok(()),
+                    written => written,
+                })
+                .await;
                 self.stored.borrow_mut().manifest = Some(manifest.clone());
             }
             let mut last_segment = segment.number - 1;

@@ -1,5 +1,6 @@
 //! `quoratectl backup run`.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -71,6 +72,9 @@ impl Arguments {
             once: self.once,
             new_base: self.new_base,
             per_lineage: self.per_lineage,
+            replaces: Path::new(&self.location.location)
+                .file_name()
+                .map(|name| name.display().to_string()),
             clock: quorate_stream::now_ms,
         };
         let console = Arc::new(Console::default());
