@@ -1,5 +1,5 @@
 //! Reads the configuration file. The values have the types of the flags, with two differences that etcd has, too:
-//! durations are integers in nanoseconds, and lists can be YAML lists.
+//! durations can be integers in nanoseconds, and lists can be YAML lists.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -187,12 +187,16 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
     let invalid =
         |text: &str, reason: String| Problem::Value(format!("invalid value {text:?} for {}: {reason}", key_path(flag)));
     match (flag.kind, node) {
-        (Kind::Size | Kind::IntSize | Kind::UintSize | Kind::List, Node::Text(text)) => {
+        (Kind::Size | Kind::IntSize | Kind::UintSize | Kind::List | Kind::Duration, Node::Text(text)) => {
             return flag.kind.parse(text).map_err(|reason| invalid(text, reason));
         }
         // YAML takes its values `on` and `off` for booleans.
         (_, Node::Bool(on)) if flag.name == "console" => {
             return Ok(Some(Value::Text(if *on { "on" } else { "off" }.to_owned())));
+        }
+        // Anywhere else these letters are more likely a name.
+        (Kind::Bool, Node::Text(text)) if matches!(&**text, "y" | "Y" | "n" | "N") => {
+            return Ok(Some(Value::Bool(text.eq_ignore_ascii_case("y"))));
         }
         // A list, or a single number.
         (_, Node::Int(number)) if flag.name == "leader-priority" => {
@@ -214,7 +218,7 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
             Value::Uint(value.into())
         }
         Kind::Size => Value::Uint(whole(node).ok_or_else(|| wrong("a number of bytes"))?),
-        Kind::Duration => Value::Duration(whole(node).ok_or_else(|| wrong("an integer, in nanoseconds"))?),
+        Kind::Duration => Value::Duration(whole(node).ok_or_else(|| wrong("a duration such as 20s, or nanoseconds"))?),
         Kind::List => {
             let Node::List(items) = node else {
                 return Err(wrong("a list of strings"));

@@ -125,7 +125,7 @@ macro_rules! at {
 #[rustfmt::skip] // a table is read by columns
 pub(super) static TABLE: &[Flag] = &[
     flag(Process, Full, "config-file", Kind::Text, "", Nowhere,
-        "YAML or JSON file with all settings. All other flags and variables are then ignored. Durations in the file are integers in nanoseconds, except heartbeat-interval and election-timeout, which are in milliseconds."),
+        "YAML or JSON file with all settings. All other flags and variables are then ignored. A duration without a unit counts nanoseconds, but heartbeat-interval and election-timeout count milliseconds."),
     flag(Process, Full, "version", Kind::Bool, "false", Nowhere, "Print versions and exit."),
 
     flag(Member, Full, "name", Kind::Text, "default", Same, "Name of this member, unique in its cluster."),

@@ -26,6 +26,7 @@ use super::{
 use quorate_types::{Url, list};
 
 const DEFAULT_NAME: &str = "default";
+const KEEPALIVE_MIN: Duration = Duration::from_millis(10);
 const BCRYPT_COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 const BCRYPT_COST: u32 = 10;
 const DEFAULT_QUOTA: u64 = 2 << 30;
@@ -90,7 +91,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         expected_cluster: expected_cluster(settings)?,
         superseded: superseded(settings)?,
         require_auth: settings.bool("require-auth"),
-        root_password_file: root_password_file(settings)?,
+        root_password_file: root_password_file(settings, notices)?,
         policy: Policy::derive(settings, &client_tls, &peer_tls),
         client_tls,
         peer_tls,
@@ -119,8 +120,8 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
             streams => u32::try_from(streams).unwrap_or(u32::MAX),
         },
         grpc_keepalive_min_time: duration(settings, "grpc-keepalive-min-time").unwrap_or_default(),
-        grpc_keepalive_interval: duration(settings, "grpc-keepalive-interval"),
-        grpc_keepalive_timeout: duration(settings, "grpc-keepalive-timeout"),
+        grpc_keepalive_interval: keepalive(settings, "grpc-keepalive-interval")?,
+        grpc_keepalive_timeout: keepalive(settings, "grpc-keepalive-timeout")?,
         enable_v2: settings.bool("enable-v2"),
         enable_grpc_gateway: settings.bool("enable-grpc-gateway"),
         enable_grpc_reflection: settings.bool("enable-grpc-reflection"),
@@ -283,6 +284,18 @@ fn duration(settings: &Settings, name: &str) -> Option<Duration> {
     Some(Duration::from_nanos(nanos))
 }
 
+/// A number in a file counts nanoseconds, which users take for seconds or milliseconds.
+fn keepalive(settings: &Settings, name: &str) -> Result<Option<Duration>, Exit> {
+    match duration(settings, name) {
+        Some(time) if time < KEEPALIVE_MIN => Err(Exit::refused(format_args!(
+            "{} is {}, which would end every connection: give a duration such as 20s",
+            settings.as_written(name),
+            GoDuration(time)
+        ))),
+        time => Ok(time),
+    }
+}
+
 fn batch_interval(settings: &Settings, notices: &mut Vec<Record>) -> Option<Duration> {
     let requested = duration(settings, "backend-batch-interval")?;
     if requested < BATCH_INTERVAL_MIN {
@@ -387,9 +400,17 @@ fn only(text: &str) -> Option<Vec<String>> {
     (!listed.is_empty() && !listed.iter().any(|item| item == "*")).then_some(listed)
 }
 
-fn root_password_file(settings: &Settings) -> Result<Option<PathBuf>, Exit> {
+fn root_password_file(settings: &Settings, notices: &mut Vec<Record>) -> Result<Option<PathBuf>, Exit> {
     let file = Some(settings.text("root-password-file")).filter(|file| !file.is_empty());
     match (&file, settings.bool("require-auth")) {
+        // Bitnami's image and other wrappers of etcd have this variable, and enable authentication themselves.
+        (Some(_), false) if settings.as_written("root-password-file").starts_with("ETCD_") => {
+            notices.push(Record::new(
+                Level::Warn,
+                "ETCD_ROOT_PASSWORD_FILE has no effect without --require-auth",
+            ));
+            Ok(None)
+        }
         (Some(_), false) => Err(Exit::refused("--root-password-file needs --require-auth")),
         (None, true) if !settings.bool("client-cert-auth") => Err(Exit::refused(
             "--require-auth needs --root-password-file or --client-cert-auth, because root could not log in otherwise",

@@ -134,6 +134,10 @@ fn refused_in_file(text: &str) -> Vec<String> {
             "etcd takes no unit in the configuration file's {}: give bytes",
             flag.name
         )),
+        Kind::Duration => Some(format!(
+            "etcd takes no unit in the configuration file's {}: give nanoseconds",
+            flag.name
+        )),
         Kind::List => Some(format!(
             "etcd takes only a list for the configuration file's {}: put it in [ ]",
             flag.name
@@ -190,6 +194,7 @@ mod tests {
         let expected = "etcd takes no unit in the configuration file's quota-backend-bytes: give bytes";
         assert_eq!(refusals, [expected]);
         assert_eq!(refused_in_file("log-outputs: stderr").len(), 1);
+        assert_eq!(refused_in_file("grpc-keepalive-timeout: 5s").len(), 1);
         assert_eq!(refused_in_file("log-outputs: [stderr]"), [""; 0]);
     }
 

@@ -45,8 +45,8 @@ pub(super) struct Document {
 impl Document {
     /// Parses the first document of the text. An empty text gives an empty document. Errors name the line.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let options = granit_parser::options! { emit_comments: false };
-        let mut events = Parser::new_from_str_with_options(text, options);
+        let text = with_space_before_comments(text);
+        let mut events = parser(&text);
         let mut first = Builder::default().build(&mut events)?;
         while let Ok(later) = Builder::default().build(&mut events)
             && later.root().is_some()
@@ -239,6 +239,23 @@ impl Builder {
     }
 }
 
+fn parser(text: &str) -> impl Iterator<Item = Result<(Event<'_>, Span), ScanError>> {
+    Parser::new_from_str_with_options(text, granit_parser::options! { emit_comments: false })
+}
+
+/// etcd's parser takes a comment right after a quotation mark or a bracket, which YAML forbids.
+fn with_space_before_comments(text: &str) -> String {
+    let mut text = text.to_owned();
+    loop {
+        let error = parser(&text).find_map(Result::err);
+        let at = error.and_then(|error| text.char_indices().nth(error.marker().index()));
+        match at {
+            Some((at, '#')) if text[..at].ends_with(['"', '\'', ']', '}']) => text.insert(at, ' '),
+            _ => return text,
+        }
+    }
+}
+
 fn describe(error: &ScanError) -> String {
     let info = error.info();
     let at = error.marker();
@@ -273,7 +290,9 @@ fn resolve(text: &str) -> Node {
         return Node::Int(sign * i128::from(value));
     }
     match digits.parse::<f64>() {
-        Ok(value) if digits.bytes().any(|byte| byte.is_ascii_digit()) => Node::Float(sign as f64 * value),
+        Ok(value) if value.is_finite() && digits.bytes().any(|byte| byte.is_ascii_digit()) => {
+            Node::Float(sign as f64 * value)
+        }
         _ => Node::Text(text.to_owned()),
     }
 }
@@ -307,6 +326,8 @@ mod tests {
             ("1e3", Node::Float(1000.0)),
             ("5.5", Node::Float(5.5)),
             ("100ms", text("100ms")),
+            ("12e45678", text("12e45678")),
+            ("'é'# a comment", text("é")),
             ("127.0.0.1", text("127.0.0.1")),
             ("http://localhost:2380", text("http://localhost:2380")),
         ] {

@@ -122,7 +122,7 @@ fn verify(file: &Path, output: &mut Output) -> Result<()> {
         Err(HashError::Missing | HashError::Different { .. }) => {
             bail!("snapshot file integrity check failed: {name} does not match the sha256 at its end. Use another backup")
         }
-        Err(error @ HashError::Io(_)) => return Err(error).context(format!("read {name}")),
+        Err(error @ (HashError::Io(_) | HashError::OtherFormat(_))) => return Err(error).context(format!("read {name}")),
     }
     Ok(())
 }

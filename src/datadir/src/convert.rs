@@ -236,9 +236,6 @@ impl EtcdDirectory {
         if self.paths.member.is_symlink() {
             warn!("etcd's member/ was a link, and the new one is not: to keep it on another disk, use --data-dir");
         }
-        if self.paths.wal.starts_with(&self.paths.member) && self.paths.wal.is_symlink() {
-            warn!("etcd's log was behind a link, and the new one is not: to keep it on another disk, use --wal-dir");
-        }
         let kept = self.swap.commit(Direction::ToQuorate)?;
         info!(original = %kept.display(), "this member has switched to Quorate; etcd's files are kept, and can be deleted later");
         Ok(())

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
@@ -18,13 +19,35 @@ pub enum HashError {
     Io(#[from] std::io::Error),
     #[error("snapshot missing hash but --skip-hash-check=false")]
     Missing,
+    #[error("the snapshot is {0}")]
+    OtherFormat(&'static str),
     #[error("expected sha256 {expected}, got {found}")]
     Different { expected: String, found: String },
 }
 
+/// The offset and the bytes by which each format is known.
+const ARCHIVES: [(u64, &[u8], &str); 6] = [
+    (0, b"\x1f\x8b", "compressed with gzip: decompress it first"),
+    (0, b"\x28\xb5\x2f\xfd", "compressed with zstd: decompress it first"),
+    (0, b"\xfd7zXZ", "compressed with xz: decompress it first"),
+    (0, b"BZh", "compressed with bzip2: decompress it first"),
+    (0, b"PK\x03\x04", "a zip archive: unpack it first"),
+    (257, b"ustar", "a tar archive: unpack it first"),
+];
+
 /// Compares the file with the hash at its end. A database that was copied from a data directory has none.
 pub fn check_hash(path: &Path) -> Result<(), HashError> {
     let file = File::open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(HashError::OtherFormat("a pipe or a directory: give a regular file"));
+    }
+    let is_at = |at, mark: &[u8]| {
+        let mut found = vec![0; mark.len()];
+        file.read_exact_at(&mut found, at).is_ok() && found == mark
+    };
+    if let Some((.., format)) = ARCHIVES.iter().find(|(at, mark, _)| is_at(*at, mark)) {
+        return Err(HashError::OtherFormat(format));
+    }
     // Pages have a multiple of 512 bytes.
     if file.metadata()?.len() % 512 != SHA256_OUTPUT_LEN as u64 {
         return Err(HashError::Missing);
@@ -129,5 +152,17 @@ impl Status {
         status.keys = keys.len();
         reader.check_free_pages(visited)?;
         Ok(status)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compressed_snapshot_is_not_taken_for_one_without_a_hash() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, b"\x1f\x8b\x08").unwrap();
+        assert!(check_hash(file.path()).unwrap_err().to_string().contains("gzip"));
     }
 }

@@ -258,6 +258,29 @@ fn a_mount_point_inside_the_member_is_refused() {
 }
 
 #[test]
+fn a_log_behind_a_link_does_not_leave_its_disk() {
+    requires!(Etcd34);
+    let dir = TestDir::new();
+    let mut node = start_etcd(&Binary::etcd34(), &dir, &[]);
+    node.terminate();
+    let (link, disk) = (node.config.data_dir().join("member/wal"), dir.path().join("disk"));
+    std::fs::rename(&link, &disk).unwrap();
+    std::os::unix::fs::symlink(&disk, &link).unwrap();
+    launch_as(&mut node, &binary());
+    assert_eq!(node.wait_exit(LIMIT).code(), Some(1));
+    assert!(
+        node.log().contains("name the link's target with --wal-dir"),
+        "{}",
+        node.tail()
+    );
+
+    node.config.extra.push(format!("--wal-dir={}", disk.display()));
+    launch_as(&mut node, &binary());
+    node.wait_ready();
+    assert!(disk.join("0000000000000001.wal").exists());
+}
+
+#[test]
 fn the_way_back_finds_a_log_inside_the_member_under_any_name() {
     requires!(Etcd34);
     let etcd = Binary::etcd34();

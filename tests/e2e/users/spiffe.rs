@@ -175,6 +175,18 @@ impl Site {
             Is::Nameless => assert!(text.contains(EMPTY), "{case}: {text}"),
             _ => assert!(status == 400 && text.contains("CommonName"), "{case}: {text}"),
         }
+        // Unlike in etcd, the name is no obstacle to a login.
+        let (_, text) = self.curl(
+            files,
+            "POST",
+            "/v3/auth/authenticate",
+            r#"{"name":"nobody","password":"x"}"#,
+        );
+        assert_eq!(
+            text.contains("invalid user ID or password"),
+            expected != Is::Refused,
+            "{case}: {text}"
+        );
     }
 }
 

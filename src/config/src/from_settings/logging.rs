@@ -36,7 +36,7 @@ pub(super) fn log_options(settings: &Settings, notices: &mut Vec<Record>) -> Res
         "default" | "stderr" => Output::Stderr,
         "stdout" => Output::Stdout,
         "systemd/journal" => Output::Journal,
-        _ => Output::File(PathBuf::from(output)),
+        path => Output::File(PathBuf::from(path.strip_prefix("file://").unwrap_or(path))),
     };
     let outputs: Vec<_> = outputs.into_iter().map(output).collect();
     let level = settings.text("log-level");

@@ -208,8 +208,8 @@ fn bad_files_are_refused() {
         ),
         ("heartbeat-interval: -5", "heartbeat-interval: expected an integer"),
         (
-            "warning-apply-duration: 10m",
-            "warning-apply-duration: expected an integer, in nanoseconds, found a string",
+            "warning-apply-duration: true",
+            "warning-apply-duration: expected a duration such as 20s, or nanoseconds, found a boolean",
         ),
         (
             "max-concurrent-streams: 4294967296",
@@ -351,4 +351,23 @@ fn a_repeated_key_and_a_second_document_are_noticed() {
         ["line 3: only the first document is read"]
     );
     assert!(ignored("---\na: 1\n---\n").is_empty());
+}
+
+#[test]
+fn a_file_takes_durations_with_units_short_booleans_and_file_urls() {
+    let text = "grpc-keepalive-timeout: 5s\nenable-pprof: n\nname: n\nlog-outputs: ['file:///var/log/etcd.log']";
+    let config = from_file(text).unwrap().config;
+    assert_eq!(config.grpc_keepalive_timeout, Some(Duration::from_secs(5)));
+    assert_eq!(config.name, "n");
+    assert_eq!(config.log.outputs, [Output::File("/var/log/etcd.log".into())]);
+}
+
+#[test]
+fn a_keepalive_time_in_milliseconds_is_refused_by_name() {
+    let exit = from_file("grpc-keepalive-timeout: 20000").unwrap_err();
+    assert!(
+        exit.error()
+            .unwrap()
+            .contains("grpc-keepalive-timeout in line 1 is 20µs")
+    );
 }

@@ -36,5 +36,10 @@ pub fn refuse_mounts(paths: &Paths) -> Result<()> {
             dir.display()
         );
     }
+    ensure!(
+        !(paths.wal.starts_with(&paths.member) && paths.wal.is_symlink()),
+        "{} is a link, so the new log would leave its disk: name the link's target with --wal-dir",
+        paths.wal.display()
+    );
     Ok(())
 }

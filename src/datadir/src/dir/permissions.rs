@@ -64,9 +64,20 @@ pub(super) fn check_owner_for(user: u32, path: &Path) -> Result<(), Error> {
         return Err(refuse(link.uid()));
     }
     match found(path, fs::metadata(path))? {
-        Some(found) if found.uid() != user && user != ROOT => Err(refuse(found.uid())),
+        Some(found) if found.uid() != user && user != ROOT && !is_owner_fixed(path, &found) => Err(refuse(found.uid())),
         _ => Ok(()),
     }
+}
+
+/// Whether the file system gives even this process's new files to that owner, as SMB and NFS with `all_squash` do.
+fn is_owner_fixed(path: &Path, found: &Metadata) -> bool {
+    let directory = if found.is_dir() {
+        path
+    } else {
+        path.parent().unwrap_or(path)
+    };
+    let probe = tempfile::NamedTempFile::new_in(directory).and_then(|file| file.as_file().metadata());
+    probe.is_ok_and(|probe| probe.uid() == found.uid() && probe.uid() != user())
 }
 
 /// The metadata, or `None` if the path does not exist.
@@ -120,7 +131,7 @@ pub(super) fn create_dir(path: &Path, kind: DirKind, known: bool, ours: impl Fn(
             Ok(())
         }
         // Root without the needed capability gets this error, and so do file systems with fixed modes.
-        Err(error) if is_not_permitted(&error) && (kind == DirKind::Configured || mode & WRITTEN_BY_OTHERS == 0) => {
+        Err(error) if is_not_permitted(&error) && (kind == DirKind::Configured || is_harmless(&found)) => {
             warn!(path = %shown, mode = format_args!("{mode:o}"), %error, "other users can access this directory, and its mode can't be changed");
             warn_of_exchange(path, mode);
             Ok(())
@@ -133,6 +144,12 @@ fn warn_of_exchange(path: &Path, mode: u32) {
     if mode & WRITTEN_BY_OTHERS != 0 && mode & STICKY == 0 {
         warn!(path = %path.display(), mode = format_args!("{mode:o}"), "other users can rename files in this directory; its sticky bit would prevent that");
     }
+}
+
+/// For a mode that can't be changed. Only root gets this far with a file that another user could have put there. For anybody
+/// else, the file system fixes the modes.
+fn is_harmless(found: &Metadata) -> bool {
+    found.mode() & WRITTEN_BY_OTHERS == 0 || user() != ROOT
 }
 
 fn is_not_permitted(error: &io::Error) -> bool {
@@ -176,7 +193,7 @@ pub(super) fn restrict_file(path: &Path) -> Result<(), Error> {
             warn!(path = %path.display(), mode = format_args!("{mode:o}"), "other users could access this file; its mode is now 0600");
             Ok(())
         }
-        Err(error) if is_not_permitted(&error) && mode & WRITTEN_BY_OTHERS == 0 => {
+        Err(error) if is_not_permitted(&error) && fs::metadata(path).is_ok_and(|found| is_harmless(&found)) => {
             warn!(path = %path.display(), mode = format_args!("{mode:o}"), %error, "other users can access this file, and its mode can't be changed");
             Ok(())
         }

@@ -35,6 +35,8 @@ pub enum FileError {
     Pem { path: PathBuf, why: String },
     #[error("{path} holds no {what}; expected a PEM section of that kind")]
     Missing { path: PathBuf, what: &'static str },
+    #[error("{path} holds {found}")]
+    Other { path: PathBuf, found: &'static str },
     #[error("{path} holds a {what} that cannot be parsed: {why}")]
     Parse {
         path: PathBuf,
@@ -93,14 +95,58 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 
 /// All certificates of a PEM text. `path` names it in errors.
 pub(super) fn certificates_in(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let certificates = sections(path, text)?;
-    if certificates.is_empty() {
-        return Err(FileError::Missing {
-            path: path.to_owned(),
-            what: "certificate",
-        });
-    }
-    Ok(certificates)
+    required_sections(path, text, "certificate")
+}
+
+/// The marks of files that users give by mistake, and what such a file holds.
+const MISTAKES: [(&str, &str); 6] = [
+    (
+        "ENCRYPTED",
+        "a private key with a password: remove that with `openssl pkey -in OLD -out NEW`",
+    ),
+    (
+        "CERTIFICATE REQUEST-----",
+        "a signing request, and not the certificate that a CA has issued for it",
+    ),
+    ("BEGIN OPENSSH PRIVATE KEY", "a key of SSH"),
+    (
+        "PRIVATE KEY-----",
+        "a private key, and no certificate: are the two files swapped?",
+    ),
+    (
+        "BEGIN CERTIFICATE-----",
+        "a certificate, and no private key: are the two files swapped?",
+    ),
+    ("PUBLIC KEY-----", "only a public key"),
+];
+
+/// At least one section of a kind. Otherwise the error says what the file holds instead.
+fn required_sections<T: PemObject>(path: &Path, file: &[u8], what: &'static str) -> Result<Vec<T>, FileError> {
+    let path_buf = || path.to_owned();
+    let error = match sections(path, file) {
+        Ok(found) if !found.is_empty() => return Ok(found),
+        Ok(_) => FileError::Missing { path: path_buf(), what },
+        Err(error) => error,
+    };
+    let text = String::from_utf8_lossy(file);
+    // Only a password makes a well-formed section unreadable.
+    let possible = if matches!(error, FileError::Missing { .. }) {
+        &MISTAKES[..]
+    } else {
+        &MISTAKES[..1]
+    };
+    let found = match possible.iter().find(|(mark, _)| text.contains(mark)) {
+        Some((_, found)) => found,
+        // A key may be shorter than any certificate.
+        None if file.starts_with(&[0x30]) && str::from_utf8(file).is_err() => {
+            "binary data, such as DER or PKCS #12: convert it to PEM with openssl"
+        }
+        None => return Err(error),
+    };
+    Err(FileError::Other {
+        path: path_buf(),
+        found,
+    })
 }
 
 pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
@@ -109,17 +155,7 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
 
 /// The private key of a PEM text. `path` names it in errors.
 pub(super) fn private_key_in(path: &Path, text: &[u8]) -> Result<PrivateKeyDer<'static>, FileError> {
-    match sections(path, text)?.into_iter().next() {
-        Some(key) => Ok(key),
-        None => Err(FileError::Missing {
-            path: path.to_owned(),
-            what: if normalise(path, text)?.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----") {
-                "private key that can be read without a password"
-            } else {
-                "private key"
-            },
-        }),
-    }
+    Ok(required_sections(path, text, "private key")?.swap_remove(0))
 }
 
 /// The certificates of a bundle, as trusted ones.
@@ -194,4 +230,33 @@ pub(super) fn revoked_serials(path: &Path) -> Result<HashSet<Vec<u8>>, FileError
         );
     }
     Ok(serials)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn section(kind: &str, headers: &str) -> Vec<u8> {
+        format!("-----BEGIN {kind}-----\n{headers}AAAA\n-----END {kind}-----\n").into()
+    }
+
+    #[test]
+    fn an_error_says_what_the_file_holds_instead() {
+        let path = Path::new("file");
+        let old_encryption = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n";
+        for (file, expected) in [
+            (section("EC PRIVATE KEY", old_encryption), "with a password"),
+            (section("ENCRYPTED PRIVATE KEY", ""), "with a password"),
+            (section("CERTIFICATE", ""), "swapped"),
+            (b"\x30\x77\x02\x01\x01\x04\x20\xff".to_vec(), "DER"),
+            (Vec::new(), "no private key"),
+        ] {
+            let error = private_key_in(path, &file).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+        for (kind, expected) in [("CERTIFICATE REQUEST", "signing request"), ("PRIVATE KEY", "swapped")] {
+            let error = certificates_in(path, &section(kind, "")).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 }

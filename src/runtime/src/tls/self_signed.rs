@@ -45,7 +45,9 @@ pub fn files(dir: &Path) -> (PathBuf, PathBuf) {
 /// Generates certificate and key in `dir` unless both exist. `hosts` are names and addresses without ports. Blocks.
 pub fn ensure(dir: &Path, hosts: &[String], years: u64) -> Result<(), GenerateError> {
     let (cert, key) = files(dir);
-    if cert.exists() && key.exists() {
+    // A power cut can leave the files of etcd empty.
+    let has_content = |path: &Path| path.metadata().is_ok_and(|file| file.len() > 0);
+    if has_content(&cert) && has_content(&key) {
         return Ok(());
     }
     if years == 0 {

@@ -146,8 +146,8 @@ impl Gateway {
         let Some(member) = self.0.state.member() else {
             return refuse(&Error::Stopped.into());
         };
-        if self.expects_name(member, peer) {
-            let reason = "the gateway accepts no certificate with a common name";
+        if self.expects_name(member, peer) && !logs_in(&request) {
+            let reason = "the gateway takes no user from a certificate: log in with a password";
             Box::pin(self.record_denial(request, peer, call::context, reason)).await;
             return plain_error(
                 StatusCode::BAD_REQUEST,
@@ -351,4 +351,13 @@ impl Pieces {
             None => self.body.as_mut()?.next().await,
         }
     }
+}
+
+/// Whether the request has a token, or belongs to a login. Patroni lists the members first.
+fn logs_in(request: &Request<RequestBody>) -> bool {
+    let tokens = ["authorization", "grpc-metadata-token", "sec-websocket-protocol"];
+    let path = request.uri().path();
+    tokens.iter().any(|name| request.headers().contains_key(*name))
+        || path.ends_with("/auth/authenticate")
+        || path.ends_with("/cluster/member/list")
 }

@@ -51,6 +51,12 @@ impl Files {
 
     pub fn open_log(&self) -> Result<Log> {
         let path = self.log.display();
+        let usual = self.snapshots.with_file_name("wal");
+        ensure!(
+            self.log.exists() || !usual.exists(),
+            "{path} does not exist, but {} does, as after a restore without --wal-dir: move it there",
+            usual.display()
+        );
         ensure!(
             self.log.exists(),
             "{path} does not exist: give --wal-dir if etcd kept its log elsewhere"
