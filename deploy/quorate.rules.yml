@@ -90,6 +90,14 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has the alarm {{ $labels.alarm_type }}. With NOSPACE it refuses writes, with CORRUPT the data of a member differ."
           runbook_url: "docs/runbook.md#quoratealarm"
+      - alert: QuorateFull
+        expr: >-
+          max by (job, namespace, pod, instance) (quorate_warning{job=~"quorate.*",job!~"quorate-(backup|controller).*",kind="full"}) == 1
+        for: 1m
+        labels: { severity: critical, quorate_cluster: "{{ $labels.job }}" }
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} refuses writes, because its data fill a volume or a quota."
+          runbook_url: "docs/runbook.md#quoratefull"
       - alert: QuorateSpaceLow
         # The member does not warn of old revisions that it will compact by itself.
         expr: >-

@@ -77,7 +77,7 @@ tls:
   issuerRef: {}
 
 storage:
-  # The controller enlarges the volumes if their storage class allows it.
+  # The controller enlarges the volumes if their storage class allows it. Below 4Gi, the default quota is half of the size.
   size: 8Gi
   # With Argo CD, set it to the size at installation before you raise size.
   initialSize: ""

@@ -269,6 +269,8 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
+        annotations:
+          argocd.argoproj.io/sync-options: Prune=false,Delete=false
         labels:
           app.kubernetes.io/name: quorate
           app.kubernetes.io/instance: kv

@@ -141,6 +141,17 @@ spec:
       labels:
         quorate_cluster: kv
         severity: critical
+    - alert: QuorateFull
+      annotations:
+        runbook_url: docs/runbook.md#quoratefull
+        summary: '{{ or $labels.pod $labels.instance }} refuses writes, because its
+          data fill a volume or a quota.'
+      expr: max by (job, namespace, pod, instance) (quorate_warning{namespace="default",pod=~"kv-[0-9]+",kind="full"})
+        == 1
+      for: 1m
+      labels:
+        quorate_cluster: kv
+        severity: critical
     - alert: QuorateSpaceLow
       annotations:
         runbook_url: docs/runbook.md#quoratespacelow
@@ -338,7 +349,7 @@ spec:
           for: 15m
           labels: { severity: warning }
           annotations:
-            summary: '{{ $labels.namespace }}/{{ $labels.name }} lacks a healthy member. Its condition Degraded says which.'
+            summary: '{{ $labels.namespace }}/{{ $labels.name }} is degraded. Its condition Degraded says why.'
             runbook_url: "docs/runbook.md#quorateclusterdegraded"
         - alert: QuorateClusterCertificateExpires
           expr: min by (namespace, name) (quorate_controller_cluster_certificate_renewal_due_seconds{pod=~"quorate-operator-.+"}) - time() < 0

@@ -2204,8 +2204,8 @@ spec:
                 type: integer
               resources:
                 description: >-
-                  Resources of each member. By default, it asks for 100m CPU and 256Mi memory,
-                  and may use 1Gi.
+                  Resources of each member. Unless you set those values, it asks for 100m CPU and
+                  256Mi memory, and may use 1Gi.
                 nullable: true
                 properties:
                   claims:
@@ -2326,8 +2326,8 @@ spec:
                 properties:
                   compaction:
                     description: >-
-                      Removes old revisions of keys. By default, only clients do that, as
-                      kube-apiserver does.
+                      Removes old revisions of keys. By default, the members do that when they need
+                      the room.
                     nullable: true
                     properties:
                       mode:
@@ -2378,7 +2378,7 @@ spec:
                     maxItems: 9
                     type: array
                   quota:
-                    description: "How much data the cluster accepts: a whole number of Mi or Gi. By default, 2Gi."
+                    description: "How much data the cluster accepts: a whole number of Mi or Gi. By default, 2Gi, or half of a volume below 4Gi."
                     maxLength: 12
                     nullable: true
                     pattern: ^[1-9][0-9]*(Mi|Gi)$

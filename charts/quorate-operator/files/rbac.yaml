@@ -114,14 +114,14 @@ clusters:
     verbs: [create, delete, get, patch]
 # Only in a ClusterRole. With --namespace, the controller does without them.
 kubernetes:
-  # whether a node, and the volume on it, is lost for good
+  # whether a node, and the volume on it, is lost for good, and which nodes could take a member
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
-  # which node a local volume is on
+  # which node a local volume is on; the reclaim policy Retain while a volume holds data that exist nowhere else
   - apiGroups: [""]
     resources: [persistentvolumes]
-    verbs: [get]
+    verbs: [get, list, patch]
 # In the namespace of the controller.
 own:
   # only one replica of the controller acts

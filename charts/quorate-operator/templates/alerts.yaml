@@ -44,7 +44,7 @@ spec:
           for: 15m
           labels: { severity: warning }
           annotations:
-            summary: '{{ `{{ $labels.namespace }}/{{ $labels.name }}` }} lacks a healthy member. Its condition Degraded says which.'
+            summary: '{{ `{{ $labels.namespace }}/{{ $labels.name }}` }} is degraded. Its condition Degraded says why.'
             runbook_url: "{{ $runbook }}#quorateclusterdegraded"
         - alert: QuorateClusterCertificateExpires
           expr: min by (namespace, name) (quorate_controller_cluster_certificate_renewal_due_seconds{ {{- $pods -}} }) - time() < 0

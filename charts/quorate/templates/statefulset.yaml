@@ -3,6 +3,23 @@
 {{- $taken := concat $args (list "--initial-cluster" "--expect-cluster-id" "--config-file" "--restored-cluster-id" "--superseded-lineages") }}
 {{- $given := list }}
 {{- range .Values.extraArgs }}{{ $given = append $given (regexFind "^--[^=]+" .) }}{{ end }}
+{{- $variables := list }}
+{{- range .Values.extraEnv }}
+{{- if hasPrefix "ETCD_" .name }}{{ $variables = append $variables (trimPrefix "ETCD_" .name | lower | replace "_" "-" | printf "--%s") }}{{ end }}
+{{- end }}
+{{- /* A member does not start if a flag and a variable set the same thing. */}}
+{{- range concat $args .Values.extraArgs }}
+{{- $flag := regexFind "^--[^=]+" . }}
+{{- if has $flag $variables }}
+{{- fail (printf "extraEnv can't have ETCD_%s, because the members get %s" (trimPrefix "--" $flag | upper | replace "-" "_") $flag) }}
+{{- end }}
+{{- end }}
+{{- $given = concat $given $variables }}
+{{- /* The default quota is 2Gi. A member that takes a peer's copy needs room for a second store. */}}
+{{- $half := div (include "quorate.bytes" .Values.storage.size | int64) 2 }}
+{{- if and (lt $half 2147483648) (not (has "--quota-backend-bytes" $given)) }}
+{{- $args = append $args (printf "--quota-backend-bytes=%d" $half) }}
+{{- end }}
 {{- /* Service meshes and source NAT change the address that a peer connects from, and the peer port accepts only one common name anyway. */}}
 {{- range list "--auto-disarm-nospace" "--peer-skip-client-san-verification" }}
 {{- if not (has . $given) }}{{ $args = append $args . }}{{ end }}

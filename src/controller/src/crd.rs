@@ -128,7 +128,7 @@ pub struct Spec {
     pub tls: Tls,
     #[serde(default)]
     pub placement: Placement,
-    /// Resources of each member. By default, it asks for 100m CPU and 256Mi memory, and may use 1Gi.
+    /// Resources of each member. Unless you set those values, it asks for 100m CPU and 256Mi memory, and may use 1Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<k8s_openapi::api::core::v1::ResourceRequirements>,
     #[serde(default)]

@@ -141,6 +141,7 @@ pub struct Report {
     pub revision: Option<i64>,
     pub differs: bool,
     pub disk_hangs: bool,
+    pub is_full: bool,
     pub alarms: Vec<String>,
     /// The outages that it foresees.
     pub warnings: Vec<String>,

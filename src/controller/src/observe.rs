@@ -12,6 +12,7 @@
 //! * [`assemble`] — builds a [`World`](crate::facts::World) from both, without I/O.
 
 pub mod assemble;
+pub mod free_nodes;
 pub mod jobs;
 pub mod lost_volumes;
 pub mod member_status;

@@ -175,9 +175,14 @@ const KUBERNETES: &[Rule] = &[
         "",
         "nodes",
         &["get", "list"],
-        "whether a node, and the volume on it, is lost for good",
+        "whether a node, and the volume on it, is lost for good, and which nodes could take a member",
     ),
-    rule("", "persistentvolumes", &["get"], "which node a local volume is on"),
+    rule(
+        "",
+        "persistentvolumes",
+        &["get", "list", "patch"],
+        "which node a local volume is on; the reclaim policy Retain while a volume holds data that exist nowhere else",
+    ),
 ];
 
 /// In the namespace of the controller itself.

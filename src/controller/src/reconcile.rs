@@ -13,13 +13,16 @@
 //! * [`load`] — reads the objects, and keeps those of the controller up to date;
 //! * [`certificates`] — schedules the checks of the Secrets; [`rotation`] — replaces their CA;
 //! * [`users`] — deletes users that are no longer declared, and checks all after a restore;
+//! * [`retention`] — lets volumes outlive their claims; [`spread`] — moves a member off a shared Node;
 //! * [`status`] — writes the status where it has changed.
 
 mod certificates;
 mod error;
 mod load;
+mod retention;
 mod rotation;
 mod round;
+mod spread;
 mod status;
 mod users;
 
@@ -39,6 +42,7 @@ use crate::apply::Defaults;
 use crate::conditions::ClusterCondition;
 use crate::crd::QuorateCluster;
 use crate::events::EventRecorder;
+use crate::facts::{History, Ordinal};
 use crate::kubernetes::Namespace;
 use crate::members::Network;
 use crate::metrics::Metrics;
@@ -109,6 +113,10 @@ pub struct Reconciler {
     obstacle: Option<(&'static str, String)>,
     rotation: Rotation,
     users: users::Sweep,
+    retention: retention::Retention,
+    spread: spread::Spread,
+    /// The history and the steady members when the volumes and Nodes were last read.
+    surveyed: (Option<History>, Vec<Ordinal>),
     missing_nodes: MissingNodes,
     conditions: Vec<ClusterCondition>,
     /// This round has written the status of the tasks.
@@ -131,6 +139,9 @@ impl Reconciler {
             obstacle: None,
             rotation: Rotation::default(),
             users: users::Sweep::default(),
+            retention: retention::Retention::default(),
+            spread: spread::Spread::default(),
+            surveyed: (None, Vec::new()),
             missing_nodes: MissingNodes::default(),
             conditions: Vec::new(),
             has_planned: false,

@@ -129,7 +129,7 @@ fn class(claim: &PersistentVolumeClaim) -> Option<&String> {
     claim.spec.as_ref()?.storage_class_name.as_ref()
 }
 
-fn requested_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
+pub fn requested_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
     let size = &claim
         .spec
         .as_ref()?

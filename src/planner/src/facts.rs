@@ -67,6 +67,8 @@ pub struct World {
     pub history: Option<History>,
     /// The alarms that members report. Each member knows all of them.
     pub alarms: BTreeSet<Alarm>,
+    /// A Node without a member could take one. It is looked for only while one Node holds the quorum.
+    pub has_free_node: bool,
     pub tasks: Tasks,
 }
 
@@ -179,6 +181,8 @@ pub struct Claim {
     pub is_lost: bool,
     /// It is older than the StatefulSet, so an earlier installation may have left data in it.
     pub is_inherited: bool,
+    /// It has the annotation `quorate.io/move`, so its member is to get a new volume.
+    pub must_move: bool,
     /// The history from which the controller removes its member
     /// ([`Action::MarkClaim`](crate::plan::Action::MarkClaim)).
     pub leaves: Option<History>,
@@ -255,6 +259,8 @@ pub struct Member {
 pub enum Alarm {
     /// The member's data have reached the quota, so the cluster accepts no more of them.
     NoSpace(MemberId),
+    /// The member reports that its live data fill its volume or a quota. This is no alarm of the API.
+    Full(MemberId),
     /// The member's data may differ from the majority's.
     Corrupt(MemberId),
 }

@@ -4,7 +4,7 @@
 //!   paused ─► restore or recovery ─┐
 //!             ┌────────────────────┘
 //!             0 members wanted ─► no quorum ─► a quorum has confirmed the members:
-//!                 │                  │           repair ─► scale down ─► promote ─► roll out ─► scale up
+//!                 │                  │           repair ─► scale down ─► promote ─► roll out ─► scale up ─► move
 //!                 └ stop all pods    └ only give pods back that the quorum lacks
 //! ```
 //!
@@ -13,14 +13,15 @@
 //!
 //! Invariants, which the search in `tests/model_check` checks:
 //! * no action costs the cluster its quorum;
-//! * a member is removed only if the user wants fewer members, or if its data are certainly lost or corrupt;
+//! * a member is removed only if the user wants fewer members, if its data are certainly lost or corrupt, or to move it
+//!   while all others serve;
 //! * a volume is deleted only while a quorum serves, and only if it is lost or the controller has removed its member;
 //! * two lineages never both accept writes, and no data are replaced without consent for those data;
 //! * no state is kept between rounds. A crash after any action, old facts and lost responses cost only time.
 //!
 //! * [`cluster`] — the serving members, the leader, and the losses that the quorum survives;
-//! * [`quorum`] — without a quorum; [`repair`], [`scale`], [`rollout`], [`disruption_budget`], [`pvc_deletion`] — with
-//!   one;
+//! * [`quorum`] — without a quorum; [`repair`], [`scale`], [`rollout`], [`moves`], [`disruption_budget`],
+//!   [`pvc_deletion`] — with one;
 //! * [`tasks`] — restores and recoveries;
 //! * [`conditions`], [`problems`], [`outage`] — the texts of the status.
 
@@ -28,6 +29,7 @@ mod action;
 mod cluster;
 mod conditions;
 mod disruption_budget;
+mod moves;
 mod outage;
 mod problems;
 mod pvc_deletion;
@@ -39,6 +41,8 @@ mod tasks;
 
 pub use self::action::{Action, TaskAction};
 pub use self::conditions::{Condition, ConditionType, conditions};
+pub use self::moves::{QUORUM_ON_ONE_NODE, crowded_node};
+pub use self::pvc_deletion::{is_complete, members_with_data};
 pub use self::tasks::Update;
 
 use self::cluster::{Cluster, State};
@@ -47,7 +51,7 @@ use crate::facts::World;
 type Step = fn(&Cluster<'_>) -> Option<Action>;
 
 /// In the order of their priority.
-const STEPS: [Step; 12] = [
+const STEPS: [Step; 13] = [
     bind,
     // Before the number of members changes.
     disruption_budget::tighten,
@@ -59,6 +63,7 @@ const STEPS: [Step; 12] = [
     rollout::next,
     |cluster| scale::up(cluster.world),
     scale::add,
+    moves::begin,
     disruption_budget::loosen,
     pvc_deletion::delete,
 ];

@@ -15,6 +15,8 @@ use crate::member::Member;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// A write of ordinary size no longer fits.
+const FULL_PERCENT: u128 = 99;
 /// The alerts have the same thresholds.
 const NEARLY_FULL_PERCENT: u128 = 85;
 const VOLUME_FULL_PERCENT: u128 = 90;
@@ -30,6 +32,10 @@ pub struct Warnings(Mutex<Vec<Warning>>);
 impl Warnings {
     pub fn texts(&self) -> Vec<String> {
         self.0.lock().iter().map(|warning| warning.text().to_owned()).collect()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.0.lock().contains(&Warning::Full)
     }
 
     pub fn write_metrics(&self, page: &mut Page) {
@@ -50,6 +56,7 @@ type Finding = (Warning, String);
 pub async fn run(member: Arc<Member>, config: Config) {
     let config = Arc::new(config);
     let mut logged: HashMap<Finding, Instant> = HashMap::new();
+    let mut lacked_space = false;
     let mut compacted = (member.store.compacted(), Instant::now());
     loop {
         if member.store.compacted() != compacted.0 {
@@ -59,8 +66,14 @@ pub async fn run(member: Arc<Member>, config: Config) {
         let checked = (member.clone(), config.clone());
         // The size of a volume may need its disk.
         let check = tokio::task::spawn_blocking(move || find(&checked.0, &checked.1, has_compactor));
-        let Ok(found) = check.await else { return };
+        let Ok(mut found) = check.await else { return };
+        // A volume can be full for a moment although the live data fit.
+        let lacks_space = !member.has_disk_space();
+        if std::mem::replace(&mut lacked_space, lacks_space) && lacks_space {
+            found.push((Warning::Full, "a volume".to_owned()));
+        }
         let mut current = Vec::from_iter(found.iter().map(|(warning, _)| *warning));
+        current.sort_by_key(|warning| *warning as u8);
         current.dedup();
         *member.warnings.0.lock() = current;
         logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
@@ -81,12 +94,11 @@ fn find(member: &Member, config: &Config, has_compactor: bool) -> Vec<Finding> {
     // Old revisions are no danger if they give way.
     let history = member.compacts_for_room().then(|| member.store.history_size());
     let history = history.unwrap_or_default();
-    if exceeds(
-        file_bytes.saturating_sub(history.file_bytes),
-        quota_bytes,
-        NEARLY_FULL_PERCENT,
-    ) {
-        found.push((Warning::Space, format!("the quota of {quota_bytes} bytes")));
+    let live_bytes = file_bytes.saturating_sub(history.file_bytes);
+    for (warning, percent) in [(Warning::Full, FULL_PERCENT), (Warning::Space, NEARLY_FULL_PERCENT)] {
+        if exceeds(live_bytes, quota_bytes, percent) {
+            found.push((warning, format!("the quota of {quota_bytes} bytes")));
+        }
     }
 
     let footprint = member.store.footprint();
@@ -100,8 +112,10 @@ fn find(member: &Member, config: &Config, has_compactor: bool) -> Vec<Finding> {
         ),
         ("v2 keys", footprint.v2_keys, v2_bytes),
     ] {
-        if exceeds(used as u64, max, NEARLY_FULL_PERCENT) {
-            found.push((Warning::Memory, format!("the {max} bytes for {part}")));
+        for (warning, percent) in [(Warning::Full, FULL_PERCENT), (Warning::Memory, NEARLY_FULL_PERCENT)] {
+            if exceeds(used as u64, max, percent) {
+                found.push((warning, format!("the {max} bytes for {part}")));
+            }
         }
     }
 

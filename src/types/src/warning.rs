@@ -31,6 +31,7 @@ macro_rules! warnings {
 }
 
 warnings! {
+    Full = "full", "QuorateFull", "writes are refused, because the data fill a volume or a quota: enlarge it, or delete keys";
     Space = "space", "QuorateSpaceLow", "the backend has nearly reached its quota: compact, delete keys, or raise --quota-backend-bytes";
     Memory = "memory", "QuorateMemoryQuotaLow", "the memory quota is nearly used up: compact, delete keys, or raise the memory limit";
     Volume = "volume", "QuorateVolumeFull", "a volume is nearly full: enlarge it";

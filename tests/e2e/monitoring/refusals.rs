@@ -177,6 +177,7 @@ fn a_disk_that_hangs_or_is_full_fires_its_alerts() {
     let rpc = node.rpc();
     assert!((0..1000).any(|_| put(&rpc, "/a/1", 500_000).is_err()));
     provoke(&server, "QuorateRefusing", || rewrite(&node, 0));
+    provoke(&server, "QuorateFull", || ());
     assert!(has_fired(&server, Limit::DiskFull, &node));
     assert_logged(&node, Limit::DiskFull);
 }

@@ -26,6 +26,7 @@ mod previous;
 mod priorities;
 mod pruning;
 mod recovery;
+mod retention;
 mod runbook;
 mod scaling;
 mod upkeep;
@@ -71,6 +72,7 @@ const STEPS: &[Step] = &[
     step("hibernate", "0 replicas, and back", false, scaling::hibernate),
     step("pod", "the leader's pod is deleted", false, member_loss::pod),
     step("volume", "a pod is deleted with its volume", true, member_loss::volume),
+    step("claim", "the claim of a sole member is deleted; a member moves on request", false, retention::deleted_claim),
     step("damage", "the data of a member are corrupt", false, member_loss::corruption),
     step("drain", "each node is drained in turn", false, nodes::drain),
     step("plug", "the leader's node has a power failure", false, nodes::power_failure),

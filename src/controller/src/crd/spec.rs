@@ -193,11 +193,11 @@ pub enum Spread {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Server {
-    /// How much data the cluster accepts: a whole number of Mi or Gi. By default, 2Gi.
+    /// How much data the cluster accepts: a whole number of Mi or Gi. By default, 2Gi, or half of a volume below 4Gi.
     #[schemars(length(max = 12), regex(pattern = r"^[1-9][0-9]*(Mi|Gi)$"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<String>,
-    /// Removes old revisions of keys. By default, only clients do that, as kube-apiserver does.
+    /// Removes old revisions of keys. By default, the members do that when they need the room.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compaction: Option<Compaction>,
     /// The priority of each member as the leader, by ordinal: 0 to 1000, as in [2, 2, 0]. A leader hands over to a

@@ -22,6 +22,8 @@ pub struct Workload<'a> {
     pub name: String,
     pub owner_uid: String,
     owner: Value,
+    /// An object that exists stays as it is.
+    pub is_frozen: bool,
 }
 
 impl<'a> Workload<'a> {
@@ -31,6 +33,7 @@ impl<'a> Workload<'a> {
             name: format!("{}-{suffix}", owner.name_any()),
             owner_uid: owner.uid().unwrap_or_default(),
             owner: json!(owner.controller_owner_ref(&())),
+            is_frozen: false,
         }
     }
 
@@ -71,7 +74,7 @@ impl<'a> Workload<'a> {
                     NameConflict::by(&found).to_string(),
                 )));
             }
-            Some(found) if K::kind(&()) == "Job" || found.annotations().get(HASH) == Some(&hash) => {
+            Some(found) if self.is_frozen || K::kind(&()) == "Job" || found.annotations().get(HASH) == Some(&hash) => {
                 return Ok(Ok(found));
             }
             _ => {}

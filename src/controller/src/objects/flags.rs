@@ -9,6 +9,9 @@ use crate::crd::{ClientMode, CompactionMode};
 /// How long a member that is deleted goes on serving while the others would lose their quorum without it.
 pub const STOP_WAIT_SECS: i64 = 100;
 
+/// The members' own default.
+const DEFAULT_QUOTA_MEBIBYTES: u64 = 2048;
+
 /// The flags that users can't set, because the controller does. Without the dashes.
 pub const OWN_FLAGS: &[&str] = &[
     "name",
@@ -95,7 +98,16 @@ pub fn arguments(cluster: &Cluster<'_>) -> Vec<String> {
     let server = &cluster.spec.server;
     let is_open = |default: &&&str| !server.extra_flags.iter().any(|flag| name_of(flag) == **default);
     arguments.extend(DEFAULT_FLAGS.iter().filter(is_open).map(|flag| (*flag).to_owned()));
-    if let Some(quota) = server.quota.as_deref().and_then(mebibytes) {
+    let has_variable = cluster
+        .spec
+        .pod
+        .env
+        .iter()
+        .any(|variable| variable.name == "ETCD_QUOTA_BACKEND_BYTES");
+    // A member that takes a peer's copy needs room for a second store.
+    let half = mebibytes(&cluster.spec.storage.size).map(|size| size / 2);
+    let fitting = half.filter(|half| *half < DEFAULT_QUOTA_MEBIBYTES && !has_variable);
+    if let Some(quota) = server.quota.as_deref().and_then(mebibytes).or(fitting) {
         arguments.push(format!("--quota-backend-bytes={}", quota << 20));
     }
     if let Some(compaction) = &server.compaction {

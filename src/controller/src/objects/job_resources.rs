@@ -42,7 +42,7 @@ impl Constraints {
 }
 
 /// A quantity of Kubernetes. Terabytes and more count as infinite.
-fn amount(quantity: &str) -> f64 {
+pub(super) fn amount(quantity: &str) -> f64 {
     let number = quantity.trim_end_matches(char::is_alphabetic);
     let factor = match &quantity[number.len()..] {
         "m" => 1e-3,

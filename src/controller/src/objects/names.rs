@@ -61,6 +61,13 @@ pub const RELEASE_REVISION: &str = "quorate.io/release-revision";
 pub const OBSERVED: &str = "quorate.io/observed";
 /// On a claim: the history from which the controller removes its member.
 pub const LEAVES: &str = "quorate.io/leaves";
+/// On a claim: `true` asks for a new volume for its member.
+pub const MOVE: &str = "quorate.io/move";
+/// The labels of a volume whose reclaim policy the controller has changed from `Delete` to `Retain`.
+pub const VOLUME_NAMESPACE: &str = "quorate.io/namespace";
+pub const VOLUME_CLUSTER: &str = "quorate.io/cluster";
+/// On such a volume: the last history in which it has held a member.
+pub const HISTORY: &str = "quorate.io/history";
 /// On the Secrets of cert-manager: the Certificate that they were issued for.
 pub const CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::{Cluster, affinity, flags, jobs, leader_priorities, names, probes};
+use super::{Cluster, affinity, flags, job_resources, jobs, leader_priorities, names, probes};
 use crate::crd::{Bootstrap, ClientMode, TlsMode};
 
 /// The user and group of the members.
@@ -221,7 +221,7 @@ fn container(cluster: &Cluster<'_>, image: String) -> Container {
         ]),
         liveness_probe: Some(probes::liveness()),
         readiness_probe: Some(probes::readiness()),
-        resources: Some(cluster.spec.resources.clone().unwrap_or_else(resources)),
+        resources: Some(with_defaults(cluster.spec.resources.clone().unwrap_or_default())),
         volume_mounts: Some(mounts),
         ..Container::default()
     }
@@ -295,12 +295,24 @@ fn quantities<const N: usize>(amounts: [(&str, &str); N]) -> BTreeMap<String, Qu
         .into()
 }
 
-fn resources() -> ResourceRequirements {
-    ResourceRequirements {
-        requests: Some(quantities([("cpu", "100m"), ("memory", "256Mi")])),
-        limits: Some(quantities([("memory", "1Gi")])),
-        claims: None,
+/// Adds each default that the user has left out, unless it would put a request above its limit.
+fn with_defaults(mut own: ResourceRequirements) -> ResourceRequirements {
+    let (requests, limits) = (own.requests.get_or_insert_default(), own.limits.get_or_insert_default());
+    for (name, default) in quantities([("cpu", "100m"), ("memory", "256Mi")]) {
+        if limits.get(&name).is_none_or(|limit| is_at_most(&default, limit)) {
+            requests.entry(name).or_insert(default);
+        }
     }
+    for (name, default) in quantities([("memory", "1Gi")]) {
+        if requests.get(&name).is_none_or(|request| is_at_most(request, &default)) {
+            limits.entry(name).or_insert(default);
+        }
+    }
+    own
+}
+
+fn is_at_most(one: &Quantity, other: &Quantity) -> bool {
+    job_resources::amount(&one.0) <= job_resources::amount(&other.0)
 }
 
 fn claim(cluster: &Cluster<'_>) -> PersistentVolumeClaim {

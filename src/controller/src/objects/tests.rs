@@ -137,3 +137,37 @@ fn objects_of_cert_manager_name_their_issuers() {
         (&json!("root"), &Value::Null)
     );
 }
+
+#[test]
+fn partial_resources_keep_the_defaults_that_fit() {
+    let resources =
+        |own| json!(made(json!({ "resources": own })))["spec"]["template"]["spec"]["containers"][0]["resources"].take();
+    assert_eq!(
+        resources(json!({ "limits": { "memory": "2Gi" } })),
+        json!({ "requests": { "cpu": "100m", "memory": "256Mi" }, "limits": { "memory": "2Gi" } })
+    );
+    assert_eq!(
+        resources(json!({ "limits": { "memory": "64Mi" } }))["requests"],
+        json!({ "cpu": "100m" })
+    );
+    assert_eq!(
+        resources(json!({ "requests": { "memory": "4Gi" } }))["limits"],
+        json!({})
+    );
+}
+
+#[test]
+fn the_default_quota_leaves_a_small_volume_room_for_a_second_store() {
+    let quota = |spec| {
+        arguments(&made(spec))
+            .into_iter()
+            .find(|flag| flag.starts_with("--quota"))
+    };
+    assert_eq!(quota(json!({})), None);
+    assert_eq!(
+        quota(json!({ "storage": { "size": "1Gi" } })).unwrap(),
+        "--quota-backend-bytes=536870912"
+    );
+    let own = json!({ "storage": { "size": "1Gi" }, "server": { "quota": "768Mi" } });
+    assert_eq!(quota(own).unwrap(), "--quota-backend-bytes=805306368");
+}

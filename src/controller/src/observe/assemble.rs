@@ -15,8 +15,8 @@ use super::member_status::MemberStatuses;
 use super::resources::{Resources, node_of, number, pods};
 use crate::facts::tasks::{Contents, Tasks};
 use crate::facts::{
-    Claim, History, LastEntry, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving, Slot, Uid,
-    World,
+    Alarm, Claim, History, LastEntry, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving,
+    Slot, Uid, World,
 };
 use crate::members::{MemberList, Report};
 use crate::objects::binding::{data_id, hexadecimal as id};
@@ -36,7 +36,7 @@ pub struct DesiredState {
     pub deletes_below: u32,
 }
 
-/// Without the tasks, which [`super::tasks::TaskObjects::facts`] gives.
+/// Without the free Nodes, and without the tasks, which [`super::tasks::TaskObjects::facts`] gives.
 pub fn world(
     resources: &Resources,
     desired: Option<DesiredState>,
@@ -50,6 +50,8 @@ pub fn world(
     let annotation = |key: &str| set.annotations().get(key).map(String::as_str);
     let strategy = spec.and_then(|spec| spec.update_strategy.as_ref());
     let table = table(resources, statuses);
+    let full = statuses.reports.values().filter(|report| report.is_full);
+    let full = full.filter_map(|report| Some(Alarm::Full(MemberId(id(report.member_id.as_deref()?)?))));
     World {
         name: resources.layout.name().clone(),
         owner: match desired {
@@ -75,7 +77,8 @@ pub fn world(
         },
         slots: slots(resources, replicas, statuses, node_failures, &table),
         table,
-        alarms: statuses.alarms.iter().copied().collect(),
+        alarms: statuses.alarms.iter().copied().chain(full).collect(),
+        has_free_node: false,
         tasks: Tasks::default(),
     }
 }
@@ -210,6 +213,10 @@ fn claim(resources: &Resources, claim: &PersistentVolumeClaim, node_failures: &N
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
         is_lost: claim.uid().is_some_and(|uid| node_failures.claims.contains(&uid)),
         is_inherited: claim.creation_timestamp() < resources.set.creation_timestamp(),
+        must_move: claim
+            .annotations()
+            .get(names::MOVE)
+            .is_some_and(|value| value == "true"),
         leaves: claim
             .annotations()
             .get(names::LEAVES)

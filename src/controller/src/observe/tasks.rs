@@ -10,6 +10,8 @@ use serde_json::json;
 
 use super::jobs::{self, ObservedJob, Run};
 use super::resources::{self, Resources};
+use crate::conditions::STALLED;
+use crate::crd::backup::BackupMode;
 use crate::crd::recovery::{RecoveryPhase, Survivor};
 use crate::crd::restore::RestorePhase;
 use crate::crd::{QuorateBackup, QuorateRecovery, QuorateRestore};
@@ -76,17 +78,8 @@ impl TaskObjects {
         if resources.is_switching() {
             self.member_pods = namespace.list(&resources::selector(&resources.set), |_| true).await?;
         }
-        if self
-            .recoveries
-            .iter()
-            .any(|task| recovery_phase(task) == TaskPhase::Pending)
-        {
-            self.backups = or_default(
-                namespace
-                    .list("", |backup: &QuorateBackup| backup.spec.cluster == cluster)
-                    .await,
-            )?;
-        }
+        let is_own = |backup: &QuorateBackup| backup.spec.cluster == cluster;
+        self.backups = or_default(namespace.list("", is_own).await)?;
         let early = self
             .restores
             .iter()
@@ -98,6 +91,18 @@ impl TaskObjects {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Names a continuous or scheduled backup that has stalled.
+    pub fn failing_backup(&self) -> Option<String> {
+        let is_stalled = |backup: &&QuorateBackup| {
+            let mut conditions = backup.status.iter().flat_map(|status| &status.conditions);
+            backup.spec.mode != BackupMode::Once && conditions.any(|one| one.type_ == STALLED && one.status == "True")
+        };
+        let name = self.backups.iter().find(is_stalled)?.name_any();
+        Some(format!(
+            "the QuorateBackup {name} fails or is overdue. Its conditions say why"
+        ))
     }
 
     pub fn facts(&self, resources: &Resources, now: Timestamp) -> Tasks {

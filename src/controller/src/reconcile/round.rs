@@ -10,12 +10,14 @@ use tracing::{info, warn};
 use super::load::Loaded;
 use super::status::numbers;
 use super::{Objects, REQUEUE_BUSY, REQUEUE_IDLE, REQUEUE_STALLED, Reconciler, Requeue, RoundError};
-use crate::conditions::{self, AVAILABLE, ClusterCondition, OUTAGE_AHEAD, PROGRESSING, STALLED};
-use crate::crd::{OnScaleDown, QuorateCluster};
+use crate::conditions::{self, AVAILABLE, ClusterCondition, DEGRADED, OUTAGE_AHEAD, PROGRESSING, STALLED};
+use crate::crd::{OnDelete, OnScaleDown, QuorateCluster};
 use crate::execute::{self, Executor};
 use crate::facts::World;
+use crate::kubernetes::ErrorKind;
 use crate::observe::assemble::{self, DesiredState};
 use crate::observe::lost_volumes::{self, NodeFailures};
+use crate::observe::tasks::TaskObjects;
 use crate::observe::{MemberStatuses, Resources};
 use crate::plan::{self, Action, Plan};
 use crate::{apply, secrets};
@@ -57,7 +59,8 @@ impl Reconciler {
         let mut world = assemble::world(resources, desired, &statuses, &node_failures, Timestamp::now());
         world.tasks = tasks.facts(resources, Timestamp::now());
         let Plan { updates, action } = plan::plan(&world);
-        if action.is_some() && !is_fresh {
+        let members = (world.history.clone(), plan::members_with_data(&world));
+        if (action.is_some() || members != self.surveyed) && !is_fresh {
             // The objects may have changed since they were read.
             return Ok(Requeue::Now);
         }
@@ -65,6 +68,11 @@ impl Reconciler {
             // The task that renews the lease ends this one soon.
             return Ok(Requeue::After(REQUEUE_BUSY));
         }
+        if is_fresh {
+            self.surveyed = members;
+            self.survey(owner.as_ref(), resources, &world).await?;
+        }
+        world.has_free_node = self.spread.has_free_node();
         // First, so that the users work again when a restore is ready.
         let member = statuses
             .confirmed
@@ -85,7 +93,19 @@ impl Reconciler {
             Err(secrets::Error::Kubernetes(error)) => return Err(error.into()),
             Err(secrets::Error::Certificate(fault)) => self.obstacle = Some(("CertificateFault", fault.to_string())),
         }
-        self.conditions = self.all_conditions(resources, &world, &statuses, action.as_ref());
+        self.conditions = self.all_conditions(resources, tasks, &world, &statuses, action.as_ref());
+        let is_only_crowded = |one: &ClusterCondition| (one.kind, one.reason) == (DEGRADED, plan::QUORUM_ON_ONE_NODE);
+        if is_fresh
+            && action.is_none()
+            && updates.is_empty()
+            && !world.is_paused
+            && self.conditions.iter().any(is_only_crowded)
+        {
+            let client = &self.context.client;
+            self.spread
+                .request_move(client, &self.namespace, resources, &world)
+                .await?;
+        }
         let has_tasks = !updates.is_empty() || resources.is_switching();
         // A restore that stays in Git is stalled for good, and needs no fast rounds.
         let is_busy = resources.is_switching() || updates.iter().any(|update| !update.progress.is_stalled());
@@ -119,9 +139,34 @@ impl Reconciler {
         }
     }
 
+    /// Looks after what belongs to no namespace: volumes and Nodes.
+    async fn survey(
+        &mut self,
+        owner: Option<&QuorateCluster>,
+        resources: &Resources,
+        world: &World,
+    ) -> Result<(), RoundError> {
+        if !self.context.can_read_nodes || world.is_paused {
+            return Ok(());
+        }
+        let client = &self.context.client;
+        let keeps = owner.is_none_or(|owner| owner.spec.storage.on_delete == OnDelete::Keep);
+        let surveyed = async {
+            self.retention.maintain(client, resources, world, keeps).await?;
+            self.spread.observe(client, resources, world).await
+        };
+        match surveyed.await {
+            // The members are looked after all the same.
+            Err(error) if error.kind == ErrorKind::Forbidden => self.obstacle = Some(("Denied", error.to_string())),
+            surveyed => surveyed?,
+        }
+        Ok(())
+    }
+
     fn all_conditions(
         &self,
         resources: &Resources,
+        tasks: &TaskObjects,
         world: &World,
         statuses: &MemberStatuses,
         action: Option<&Action>,
@@ -142,6 +187,19 @@ impl Reconciler {
                     let text = format!("the controller can't reach the members: {fault}");
                     *condition = ClusterCondition::new(AVAILABLE, false, "CertificateFault", text);
                     condition.is_true = None;
+                }
+                (AVAILABLE, "QuorumLost" | "Founds", _) if !self.retention.unclaimed.is_empty() => {
+                    condition.message = format!(
+                        "deleted claims have left the volumes {}, which may have the data: see 'A deleted claim' in \
+                         docs/runbook.md. Otherwise: {}",
+                        self.retention.unclaimed.join(", "),
+                        condition.message
+                    );
+                }
+                (DEGRADED, "AllServe", _) if world.desired() > 0 => {
+                    if let Some(text) = tasks.failing_backup() {
+                        *condition = ClusterCondition::new(DEGRADED, true, "NotBackedUp", text);
+                    }
                 }
                 // Until then all pods count as current, and Helm would take the rollout for complete.
                 (PROGRESSING, "AsWanted", ..) if observed < resources.set.metadata.generation => {

@@ -11,6 +11,7 @@ mod schedule;
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::jiff::Timestamp;
@@ -122,7 +123,7 @@ impl Round<'_> {
     async fn advance(&mut self) -> Result<Progress, Error> {
         let spec = &self.backup.spec;
         let cluster = &spec.cluster;
-        let workload = Workload::new(self.namespace, self.backup, "backup");
+        let mut workload = Workload::new(self.namespace, self.backup, "backup");
         if self.has_ended() && self.trial.is_none() && spec.trial_restore_schedule.is_none() {
             return self.outcome(&workload, None).await;
         }
@@ -136,6 +137,9 @@ impl Round<'_> {
                 format!("waits until {cluster} serves"),
             ));
         };
+        // The pods take their image and placement from the members' template, so a bad one would stop the backup too.
+        workload.is_frozen =
+            has_untried_template(&set) && Some(self.status.observed_generation) == self.backup.metadata.generation;
         let pod = backup_pod(self.backup, workload.pod(&set).await?);
         let has_pods = set.spec.as_ref().and_then(|spec| spec.replicas) != Some(0);
         if !has_pods && spec.mode != BackupMode::Once {
@@ -201,6 +205,15 @@ impl Round<'_> {
     fn is_own_location(&self, annotation: Option<&str>) -> bool {
         annotation == self.status.location.as_deref()
     }
+}
+
+/// Whether a rollout is under way in which no pod with the newest template is known to be ready.
+fn has_untried_template(set: &StatefulSet) -> bool {
+    set.status.as_ref().is_some_and(|status| {
+        let [updated, ready] = [status.updated_replicas, status.ready_replicas].map(Option::unwrap_or_default);
+        status.observed_generation < set.metadata.generation
+            || status.replicas > 0 && updated + ready <= status.replicas
+    })
 }
 
 /// Empty after a change of the location.

@@ -103,3 +103,48 @@ async fn a_job_whose_sidecar_keeps_running_is_reported_and_ended() {
         assert!(fixture.api.all("jobs").is_empty());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_follows_only_a_template_with_which_a_member_serves() {
+    let (fixture, _controller) = Fixture::serving(3).await;
+    fixture.create(
+        "QuorateBackup",
+        "quoratebackups",
+        "a",
+        json!({ "store": { "claim": "backups" } }),
+    );
+    pass(20).await;
+    let image = || {
+        fixture.api.get("deployments", "a-backup").unwrap()["spec"]["template"]["spec"]["containers"][0]["image"].take()
+    };
+    let before = image();
+    // No pod can be replaced.
+    fixture
+        .api
+        .faults(|call| (call.verb == "delete").then_some(crate::Fault::Refused(503)));
+    fixture.create_cluster(json!({ "image": "new" }));
+    pass(60).await;
+    assert_eq!(image(), before);
+    fixture.api.heal();
+    pass(120).await;
+    assert_eq!(image(), "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_is_degraded_while_its_backup_has_stalled() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    fixture
+        .api
+        .faults(|call| (call.resource == "deployments").then_some(crate::Fault::Refused(403)));
+    fixture.create(
+        "QuorateBackup",
+        "quoratebackups",
+        "a",
+        json!({ "store": { "claim": "backups" } }),
+    );
+    pass(60).await;
+    assert_eq!(fixture.condition("Ready")["reason"], "NotBackedUp");
+    fixture.api.heal();
+    pass(60).await;
+    assert_eq!(fixture.condition("Ready")["status"], "True");
+}

@@ -152,7 +152,11 @@ impl FakePods {
         let namespace = &set["metadata"]["namespace"];
         let replicas = set["spec"]["replicas"].as_u64().unwrap_or(1);
         let revision = format!("{name}-{:x}", hash(&set["spec"]["template"]));
+        let is_member = |pod: &Value| pod["metadata"]["labels"]["app.kubernetes.io/name"] == "quorate";
+        let pods = Vec::from_iter(self.api.all("pods").into_iter().filter(is_member));
+        let is_updated = |pod: &&Value| pod["metadata"]["labels"]["controller-revision-hash"] == revision;
         let status = json!({
+            "updatedReplicas": pods.iter().filter(is_updated).count(), "readyReplicas": pods.len(),
             "observedGeneration": set["metadata"]["generation"], "replicas": replicas, "updateRevision": revision,
         });
         if set["status"] != status {

@@ -10,6 +10,7 @@ mod fake_pods;
 mod isolation;
 mod monitoring;
 mod other_tools;
+mod placement;
 mod tasks;
 mod user_checks;
 mod volumes;
@@ -533,6 +534,7 @@ async fn the_permissions_are_exactly_those_that_are_used() {
     pass(60).await;
     used.extend(other.api.permissions());
     used.extend(tasks::use_all_permissions().await);
+    used.extend(placement::with_volumes(1, json!({})).await.0.api.permissions());
     let listed = rbac::rules().flat_map(|rule| {
         let permission = |verb: &&'static str| (rule.group.to_owned(), rule.resource.to_owned(), *verb);
         rule.verbs.iter().map(permission).collect::<Vec<_>>()

@@ -33,7 +33,7 @@ fn serve(registry: Arc<Registry>) -> SocketAddr {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_dashboard_shows_a_cluster_that_is_healthy_and_then_loses_its_quorum() {
+async fn the_dashboard_shows_a_cluster_that_serves_and_then_loses_its_quorum() {
     requires!(program("prometheus"), Procfs);
     let registry = Arc::new(Registry::new());
     let address = serve(registry.clone());
@@ -60,14 +60,15 @@ async fn the_dashboard_shows_a_cluster_that_is_healthy_and_then_loses_its_quorum
 
     let dashboard = Dashboard::new(DASHBOARD, &[("job", "controller")]);
     let replica = format!("a {address}");
-    let healthy = [
+    let serving = [
         Expected::level("Active replicas").is("replicas", 1),
         Expected::level("Clusters").is("count", 1),
         Expected::level("Unavailable").is("count", 0),
-        Expected::level("Degraded").is("count", 0),
+        // Its backup is overdue.
+        Expected::level("Degraded").is("count", 1),
         Expected::level("Stalled").is("count", 0),
         Expected::level("Failing backups").is("count", 1),
-        Expected::level("Ready").is(CLUSTER, 1),
+        Expected::level("Ready").is(CLUSTER, 0),
         Expected::level("Members serving").is(CLUSTER, 4),
         Expected::level("Members missing").is(CLUSTER, 0),
         Expected::level("Time until a certificate expires").within(CLUSTER, 29.0 * DAY_SECS..=31.0 * DAY_SECS),
@@ -79,9 +80,9 @@ async fn the_dashboard_shows_a_cluster_that_is_healthy_and_then_loses_its_quorum
         Expected::level("Resident memory").within(&replica, 1e6..=1e10),
         Expected::counted("CPU").within(&replica, 0.0..=1e4),
     ];
-    dashboard.assert_covered_by(&healthy);
+    dashboard.assert_covered_by(&serving);
     let at = server.moment();
-    if let Err(differences) = dashboard.compare(&server, &healthy, Rates::GrowthSince(since), at) {
+    if let Err(differences) = dashboard.compare(&server, &serving, Rates::GrowthSince(since), at) {
         panic!("{differences}");
     }
     assert_eq!(Vec::from_iter(dashboard.choices(&server, "job", at)), ["controller"]);

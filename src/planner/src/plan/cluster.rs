@@ -153,6 +153,29 @@ impl<'a> Cluster<'a> {
             && pod.is_some_and(|pod| pod.phase == Phase::Running)
     }
 
+    /// Whether all members are steady voters whose claims stay.
+    pub fn are_all_steady(&self) -> bool {
+        self.members
+            .iter()
+            .all(|member| !member.is_learner && self.is_lasting(member))
+    }
+
+    /// Whether some voter has all data on a volume that stays.
+    pub fn has_lasting_copy(&self) -> bool {
+        self.voters().any(|voter| self.is_lasting(voter))
+    }
+
+    fn is_lasting(&self, member: &Member) -> bool {
+        self.is_steady(member) && !self.is_claim_deleted(member)
+    }
+
+    /// Whether the member refuses writes for lack of room.
+    pub fn is_full(&self, member: &Member) -> bool {
+        [Alarm::NoSpace(member.id), Alarm::Full(member.id)]
+            .iter()
+            .any(|alarm| self.world.alarms.contains(alarm))
+    }
+
     /// Whether the others are a quorum once this member is removed, and one of them has the right data.
     pub fn may_remove(&self, member: &Member) -> bool {
         let others = self.voters().filter(|voter| voter.id != member.id);

@@ -1,10 +1,8 @@
 //! The conditions of the status: the state of the cluster, and what to do about it.
 
-use std::collections::BTreeMap;
-
-use super::cluster::{Cluster, State, majority};
+use super::cluster::{Cluster, State};
 use super::problems::{ACCESS_DENIED, Problem, problems, split_brain, summary};
-use super::{Action, outage, pvc_deletion, rollout, tasks};
+use super::{Action, moves, outage, pvc_deletion, rollout, tasks};
 use crate::facts::tasks::Request;
 use crate::facts::{Member, MemberState, Membership, Ordinal, Slot, World};
 
@@ -230,10 +228,16 @@ fn waits_for(cluster: &Cluster<'_>) -> Option<String> {
     let old: Vec<_> = rollout::old_pods(world)
         .map(|(ordinal, _)| world.pod_name(ordinal))
         .collect();
-    let waits = world.rolls_out && !old.is_empty();
-    waits.then(|| {
-        let names = old.join(", ");
-        format!("{names} restart with the newest template once all other members serve")
+    if !world.rolls_out || old.is_empty() {
+        return moves::waits_for(cluster);
+    }
+    let names = old.join(", ");
+    Some(match rollout::full_with_new_template(cluster) {
+        Some(full) => format!(
+            "{} has no room with the newest template, so {names} keep the old one: revert the change, or make room",
+            world.pod_name(full)
+        ),
+        None => format!("{names} restart with the newest template once all other members serve"),
     })
 }
 
@@ -258,7 +262,7 @@ fn describe(world: &World, action: &Action) -> (&'static str, String) {
         }
         Action::DeletePod { ordinal, .. } => ("ReplacesPod", format!("replaces the pod {}", pod(ordinal))),
         Action::DeleteClaim { ordinal, .. } => {
-            let text = format!("deletes the claim of {}, whose volume is lost", pod(ordinal));
+            let text = format!("deletes the claim of {}, whose volume is lost or vacated", pod(ordinal));
             ("ReplacesVolume", text)
         }
         Action::MarkClaim { ordinal, leaves, .. } => {
@@ -333,25 +337,13 @@ fn unknown(world: &World) -> Verdict {
 }
 
 fn shared_node(world: &World) -> Verdict {
-    let voters = world.members().iter().filter(|member| !member.is_learner);
-    let count = voters.clone().count();
-    let mut nodes: BTreeMap<&str, Vec<Ordinal>> = BTreeMap::new();
-    for (ordinal, slot) in &world.slots {
-        let node = slot.pod.as_ref().and_then(|pod| pod.node.as_ref());
-        if let Some(node) = node.filter(|_| voters.clone().any(|voter| voter.ordinal == Some(*ordinal))) {
-            nodes.entry(&node.name).or_default().push(*ordinal);
-        }
-    }
-    let crowded = nodes
-        .iter()
-        .find(|(_, pods)| pods.len() > 1 && count - pods.len() < majority(count));
-    match crowded {
+    match moves::crowded_node(world) {
         Some((node, pods)) => {
             let text = format!(
-                "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and move one pod at a time",
-                world.pod_names(pods)
+                "{} share Node {node}, so its loss costs the quorum. Make room on another Node",
+                world.pod_names(&pods)
             );
-            (true, "QuorumOnOneNode", text)
+            (true, moves::QUORUM_ON_ONE_NODE, text)
         }
         None => (
             false,

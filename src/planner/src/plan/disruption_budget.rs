@@ -23,7 +23,9 @@ fn change(cluster: &Cluster<'_>) -> Option<(u32, u32)> {
     let now = cluster.world.min_available?;
     let desired = usize::try_from(cluster.world.desired()).unwrap_or(usize::MAX);
     let members = cluster.voters().count().max(desired);
-    // One or two members can't lose any, so a budget would only block the drain for good.
-    let needed = if members < 3 { 0 } else { majority(members) };
+    // One or two members can't lose any, so a budget would only block the drain for good. But a pod whose claim is deleted
+    // would not come back with its data.
+    let may_pause = members < 3 && !cluster.voters().any(|voter| cluster.is_claim_deleted(voter));
+    let needed = if may_pause { 0 } else { majority(members) };
     Some((now, u32::try_from(needed).unwrap_or(u32::MAX)))
 }

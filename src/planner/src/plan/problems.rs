@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, DataFault, State};
 use super::outage::has_no_data;
+use super::{moves, repair};
 use crate::facts::{Alarm, Member, MemberState, Ordinal, Phase, Slot, World};
 
 /// One thing that is not as it should be.
@@ -71,7 +72,18 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
                  'etcdctl alarm disarm' does so at once"
             ),
         }),
-        Alarm::Corrupt(_) => None,
+        Alarm::Full(member) if !world.alarms.contains(&Alarm::NoSpace(*member)) => Some(Problem {
+            reason: "NoSpace",
+            text: format!(
+                "member {member} refuses writes, because its data fill its volume or a quota: raise storage.size, the \
+                 quota or the memory limit, or delete keys"
+            ),
+        }),
+        Alarm::Full(_) | Alarm::Corrupt(_) => None,
+    });
+    let crowd = cluster.and_then(moves::needless_crowd).map(|text| Problem {
+        reason: moves::QUORUM_ON_ONE_NODE,
+        text,
     });
     let ordinals = (0..world.desired()).map(Ordinal);
     let empty = Slot::default();
@@ -81,7 +93,7 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
         let text = format!("{} {text}", world.pod_name(ordinal));
         Some(Problem { reason, text })
     });
-    slots.chain(full).collect()
+    slots.chain(full).chain(crowd).collect()
 }
 
 /// The problem of one desired member.
@@ -177,7 +189,7 @@ fn describe_fault(cluster: &Cluster<'_>, member: &Member, data_fault: DataFault)
     };
     let next = if !is_safe {
         "it is repaired once the other voters are a quorum without it".to_owned()
-    } else if is_recorded || world.records.repairs.len() < usize::try_from(world.repairs_max).unwrap_or(usize::MAX) {
+    } else if is_recorded || repair::has_budget(world) {
         "the controller repairs it".to_owned()
     } else if world.repairs_max == 0 {
         "repairs are disabled: set repair.enabled to true".to_owned()

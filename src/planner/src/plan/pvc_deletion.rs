@@ -9,8 +9,8 @@
 //! every write that the member had.
 
 use super::Action;
-use super::cluster::Cluster;
-use crate::facts::{Member, MemberState, Ordinal};
+use super::cluster::{Cluster, State};
+use crate::facts::{Member, MemberState, Ordinal, World};
 
 /// Marks the claim of a member that is about to be removed. The volume of an unresponsive member stays, because its
 /// contents are unknown.
@@ -33,7 +33,10 @@ pub(super) fn mark(cluster: &Cluster<'_>, member: &Member) -> Option<Action> {
 pub(super) fn unmark(cluster: &Cluster<'_>) -> Option<Action> {
     let mut desired = cluster.world.slots.range(..Ordinal(cluster.world.desired()));
     desired.find_map(|(ordinal, slot)| {
-        let claim = slot.claim.as_ref().filter(|claim| claim.leaves.is_some())?;
+        let claim = slot
+            .claim
+            .as_ref()
+            .filter(|claim| claim.leaves.is_some() && !claim.must_move)?;
         Some(Action::MarkClaim {
             ordinal: *ordinal,
             uid: claim.uid.clone(),
@@ -48,10 +51,7 @@ pub(super) fn delete(cluster: &Cluster<'_>) -> Option<Action> {
     let (ordinal, claim) = world.idle_claims().find(|(ordinal, claim)| {
         ordinal.0 < world.deletes_below && claim.leaves.as_ref() == Some(history) && cluster.at(*ordinal).is_none()
     })?;
-    let has_copy = cluster
-        .voters()
-        .any(|voter| cluster.is_steady(voter) && !cluster.is_claim_deleted(voter));
-    has_copy.then(|| Action::DiscardClaim {
+    cluster.has_lasting_copy().then(|| Action::DiscardClaim {
         ordinal,
         uid: claim.uid.clone(),
     })
@@ -63,4 +63,18 @@ pub(super) fn kept(cluster: &Cluster<'_>) -> Vec<Ordinal> {
     let idle = cluster.world.idle_claims();
     let kept = idle.filter(|(_, claim)| claim.is_inherited || cluster.world.deletes_below > 0);
     kept.map(|(ordinal, _)| ordinal).collect()
+}
+
+/// Whether every member has all writes of the history that serves, so that a volume which has left it is needed no more.
+pub fn is_complete(world: &World) -> bool {
+    matches!(State::of(world), State::Running(cluster) if cluster.are_all_steady())
+}
+
+/// The pods whose volumes hold the history that serves.
+pub fn members_with_data(world: &World) -> Vec<Ordinal> {
+    let State::Running(cluster) = State::of(world) else {
+        return Vec::new();
+    };
+    let steady = cluster.members.iter().filter(|member| cluster.is_steady(member));
+    steady.filter_map(|member| member.ordinal).collect()
 }

@@ -9,22 +9,26 @@
 //! member after another thus stops early.
 
 use super::cluster::{Cluster, DataFault};
-use super::{Action, scale};
+use super::{Action, moves, scale};
 use crate::facts::{Ordinal, World};
 
 /// Goes on with members that have been removed.
 pub(super) fn finish(cluster: &Cluster<'_>) -> Option<Action> {
     let is_listed = |id| cluster.members.iter().any(|member| member.id == id);
     let is_under_way = cluster.world.records.repairs.iter().any(|id| !is_listed(*id));
-    renew_volume(cluster.world).or_else(|| is_under_way.then(|| scale::add(cluster)).flatten())
+    renew_volume(cluster).or_else(|| is_under_way.then(|| scale::add(cluster)).flatten())
 }
 
-/// Deletes the claim of a lost volume that no member needs, so that the StatefulSet creates a new one.
-fn renew_volume(world: &World) -> Option<Action> {
+/// Deletes the claim of a lost or vacated volume that no member needs, so that the StatefulSet creates a new one.
+fn renew_volume(cluster: &Cluster<'_>) -> Option<Action> {
+    let world = cluster.world;
     let is_free = |ordinal: Ordinal| world.members().iter().all(|member| member.ordinal != Some(ordinal));
     let slots = world.slots.range(..Ordinal(world.replicas));
     let mut lost = slots.filter_map(|(ordinal, slot)| {
-        let claim = slot.claim.as_ref().filter(|claim| claim.is_lost)?;
+        let claim = slot
+            .claim
+            .as_ref()
+            .filter(|claim| claim.is_lost || moves::is_vacated(cluster, claim))?;
         is_free(*ordinal).then_some((*ordinal, claim, slot.pod.as_ref()))
     });
     lost.find_map(|(ordinal, claim, pod)| {
@@ -41,7 +45,6 @@ fn renew_volume(world: &World) -> Option<Action> {
 
 pub(super) fn begin(cluster: &Cluster<'_>) -> Option<Action> {
     let records = &cluster.world.records.repairs;
-    let has_budget = records.len() < usize::try_from(cluster.world.repairs_max).unwrap_or(usize::MAX);
     cluster.desired().find_map(|(member, ..)| {
         let data_fault = cluster.data_fault(member)?;
         let is_recorded = records.contains(&member.id);
@@ -52,10 +55,14 @@ pub(super) fn begin(cluster: &Cluster<'_>) -> Option<Action> {
                 (cluster.may_remove(member), Action::Remove(member.id))
             }
         };
-        match is_safe && (is_recorded || has_budget) {
+        match is_safe && (is_recorded || has_budget(cluster.world)) {
             true if is_recorded => Some(repair),
             true => Some(Action::RecordRepair(member.id)),
             false => None,
         }
     })
+}
+
+pub(super) fn has_budget(world: &World) -> bool {
+    world.records.repairs.len() < usize::try_from(world.repairs_max).unwrap_or(usize::MAX)
 }

@@ -37,6 +37,9 @@ pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
     let leader = cluster.leader?;
     let order = |member: &Member| (member.id == leader, cluster.is_steady(member));
     let (member, delete) = voters.min_by_key(|(member, _)| order(member))?;
+    if !cluster.is_full(member) && full_with_new_template(cluster).is_some() {
+        return None;
+    }
     let others_are_steady = || {
         let mut others = cluster
             .voters()
@@ -59,6 +62,14 @@ pub(super) fn old_pods(world: &World) -> impl Iterator<Item = (Ordinal, &Pod)> {
     let slots = world.slots.range(..Ordinal(world.desired()));
     let pods = slots.filter_map(|(ordinal, slot)| Some((*ordinal, slot.pod.as_ref()?)));
     pods.filter(|(_, pod)| !pod.is_current && !pod.is_stopping())
+}
+
+/// A pod that refuses writes since it has the newest template, as with a quota below the data.
+pub(super) fn full_with_new_template(cluster: &Cluster<'_>) -> Option<Ordinal> {
+    let is_current = |slot: &Slot| slot.pod.as_ref().is_some_and(|pod| pod.is_current);
+    let mut members = cluster.desired();
+    let (_, ordinal, _) = members.find(|(member, _, slot)| is_current(slot) && cluster.is_full(member))?;
+    Some(ordinal)
 }
 
 /// Whether all voters that already run with the newest template serve and stay.

@@ -1,6 +1,7 @@
 //! Worlds and the one action that each of them requests.
 
 mod messages;
+mod moves;
 mod repairs;
 mod rollouts;
 mod scaling;
@@ -67,6 +68,7 @@ fn slot(ordinal: u32, member_state: MemberState) -> Slot {
             is_deleting: false,
             is_lost: false,
             is_inherited: false,
+            must_move: false,
             leaves: None,
         }),
         member_state,
@@ -101,6 +103,7 @@ fn healthy(members: u32) -> World {
             members: (0..members).map(member).collect(),
         },
         alarms: BTreeSet::new(),
+        has_free_node: false,
         tasks: Default::default(),
     }
 }

@@ -119,6 +119,7 @@ impl Observer {
             slots: slots.collect::<BTreeMap<_, _>>(),
             table: self.table(members, blind),
             alarms: alarms(members),
+            has_free_node: false,
             tasks: Default::default(),
         }
     }
@@ -158,6 +159,7 @@ impl Observer {
                 model::Claim::Absent | model::Claim::Bound => false,
             },
             is_inherited: false,
+            must_move: false,
             leaves: mark.map(|mark| match mark {
                 Mark::Present => self.present.clone(),
                 Mark::Earlier => self.earlier.clone(),

@@ -36,7 +36,7 @@ impl Shortage {
 }
 
 impl Member {
-    pub(super) fn has_disk_space(&self) -> bool {
+    pub fn has_disk_space(&self) -> bool {
         !self.store.is_full() && !self.node.is_log_full()
     }
 

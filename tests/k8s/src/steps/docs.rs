@@ -94,7 +94,8 @@ pub fn plain(settings: &Settings) -> String {
         sed -i 's|newName: |&localhost/plain/|' */kustomization.yaml
         sed -i 's|--image=|&localhost/plain/|' operator/operator.yaml
         # The first run keeps the definitions.
-        trap 'kubectl delete --ignore-not-found -k operator || { sleep 5; kubectl delete --ignore-not-found -k operator; }' EXIT
+        trap 'kubectl delete -k operator; kubectl delete -k crds || { sleep 5; kubectl delete --ignore-not-found -k crds; }' EXIT
+        kubectl apply --server-side -k crds
         kubectl apply --server-side -k operator
         kubectl wait crd/quorateclusters.quorate.io --for=condition=Established
         kubectl apply -f samples/small.yaml"#;

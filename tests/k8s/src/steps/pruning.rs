@@ -84,9 +84,16 @@ pub fn flux(settings: &Settings) -> String {
     let _replaced = Replaced::begin();
     let driver = tool_path(settings, "gitops/flux");
     let run = |action: &str, objects: &str| attempt(driver.to_str().unwrap(), &[action], objects).unwrap();
-    let directory = settings.charts.join("../deploy/operator");
+    let kustomized = |name: &str| {
+        kubectl(&[
+            "kustomize",
+            settings.charts.join("../deploy").join(name).to_str().unwrap(),
+        ])
+    };
     let version = env!("CARGO_PKG_VERSION");
-    let manifests = kubectl(&["kustomize", directory.to_str().unwrap()])
+    let manifests = ["crds", "operator"]
+        .map(kustomized)
+        .join("---\n")
         .replace(
             &format!("quorate-controller:{version}"),
             "localhost/quorate-controller:test",

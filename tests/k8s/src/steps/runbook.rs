@@ -59,15 +59,17 @@ pub fn crowded(settings: &Settings) -> String {
     kubectl(&["uncordon", "node2", "node3"]);
     placed.unwrap();
     release.wait_warning("QuorumOnOneNode");
-    release.wait_status("QuorumOnOneNode");
     release.put("kept", "yes");
-    for pod in ["kv-2", "kv-1"] {
-        let old = release.ids()[pod];
-        release.delete_with_claim(pod);
-        release.wait_replaced(pod, old, TIMEOUT);
-    }
-    let nodes = BTreeSet::from(["kv-0", "kv-1", "kv-2"].map(|pod| release.node_of(pod)));
-    assert_eq!(nodes.len(), 3, "{nodes:?}");
+    wait_for("a Node for each member", 3 * TIMEOUT, || {
+        let shown = release.kubectl(&[
+            "get",
+            "pods",
+            "-l=app.kubernetes.io/name=quorate",
+            "-o=jsonpath={..nodeName}",
+        ]);
+        let nodes = BTreeSet::from_iter(shown.split_whitespace()).len();
+        if nodes == 3 { Ok(()) } else { Err(shown) }
+    });
     release.wait_healthy(3);
     release.assert_all_have(3, "kept", "yes");
     "two members have moved to other nodes".to_owned()

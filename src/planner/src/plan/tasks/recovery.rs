@@ -117,6 +117,9 @@ fn loss(world: &World, chosen: Ordinal, end: LastEntry, survivors: &[(Ordinal, L
             (Some((_, other)), _) => format!("{pod} has a log up to {}", position(other)),
             (None, MemberState::Waiting { .. }) => format!("{pod} has no data"),
             (None, MemberState::Corrupt) => format!("{pod} can't read its data"),
+            (None, MemberState::Unresponsive) if slot.claim.as_ref().is_some_and(|claim| claim.is_lost) => {
+                format!("{pod} is on a lost Node, and may have later writes. Its claim will be deleted")
+            }
             (None, MemberState::Unresponsive) => format!("{pod} does not respond, and may have later writes"),
             (None, _) => format!("{pod} has not reported its log, and may have later writes"),
         }

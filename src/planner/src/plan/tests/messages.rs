@@ -207,7 +207,16 @@ fn a_node_whose_loss_costs_the_quorum_is_named() {
         reports(&shared(3), ConditionType::SharedNode)
             .starts_with("True QuorumOnOneNode: kv-0, kv-2 share Node node-0")
     );
+    assert!(reports(&shared(3), ConditionType::Degraded).starts_with("False"));
+    let needless = shared(3).with(|world| world.has_free_node = true);
+    assert!(reports(&needless, ConditionType::Degraded).starts_with("True QuorumOnOneNode"));
     for world in [shared(5), healthy(3), healthy(1)] {
         assert!(reports(&world, ConditionType::SharedNode).starts_with("False"));
     }
+}
+
+#[test]
+fn a_full_volume_degrades_the_cluster() {
+    let full = healthy(3).with(|world| world.alarms = [Alarm::Full(id(1))].into());
+    assert!(reports(&full, ConditionType::Degraded).starts_with("True NoSpace: member 2 refuses writes"));
 }

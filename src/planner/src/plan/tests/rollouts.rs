@@ -129,3 +129,28 @@ fn a_member_whose_claim_is_deleted_is_neither_restarted_nor_relied_on() {
     let shown = format!("{:?}", crate::plan::conditions(&deleted(healthy(1)).owned(0), None));
     assert!(shown.contains("no volume claims"), "{shown}");
 }
+
+#[test]
+fn a_rollout_stops_at_a_new_pod_without_room_unless_the_next_has_none_either() {
+    use crate::facts::Alarm;
+    for alarm in [Alarm::NoSpace, Alarm::Full] {
+        let full = old(3).with(|world| {
+            world.pod(2).is_current = true;
+            world.alarms.insert(alarm(id(2)));
+        });
+        assert_eq!(decide(&full), None);
+        assert_eq!(
+            decide(&full.with(|world| world.alarms.extend([alarm(id(1))]))),
+            delete_pod(1)
+        );
+    }
+}
+
+#[test]
+fn a_sole_member_whose_claim_is_deleted_is_not_evicted() {
+    let world = healthy(1).with(|world| {
+        world.min_available = Some(0);
+        world.slot(0).claim.as_mut().unwrap().is_deleting = true;
+    });
+    assert_eq!(decide(&world), Some(Action::SetMinAvailable(1)));
+}

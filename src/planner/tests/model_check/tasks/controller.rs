@@ -39,6 +39,7 @@ impl Model {
             min_available: None,
             repairs_max: 3,
             deletes_below: 0,
+            has_free_node: false,
             records: Records {
                 cluster: self.bound,
                 repairs: (0..SLOTS).map(member_id).collect(),
@@ -137,6 +138,7 @@ impl Model {
                 is_deleting: false,
                 is_lost: false,
                 is_inherited: false,
+                must_move: false,
                 leaves: None,
             }),
             member_state,

@@ -66,6 +66,9 @@ pub struct Serving {
     /// A sync of its log hangs. It may have applied entries that are not on its disk, and it commits none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
+    /// It refuses writes, because its live data fill a volume or a quota.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
     pub committed_index: u64,
     pub alarms: Vec<&'static str>,
     /// The outages that it foresees.

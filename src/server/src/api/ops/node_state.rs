@@ -335,6 +335,7 @@ impl NodeState for State {
             is_learner: member.is_learner(),
             differs: member.node.is_quarantined(),
             disk_hangs: member.node.hang().is_some(),
+            is_full: member.warnings.is_full(),
             committed_index: raft.committed,
             alarms,
             warnings: member.warnings.texts(),

@@ -1,0 +1,154 @@
+//! Lets a volume outlive its claim, which a user, a pruning tool or the end of a namespace may delete at any time.
+//!
+//! ```text
+//!   bound, policy Delete ─► Retain ─► notes the history that its member serves
+//!                                       └► claim gone, and all members of that history are steady ─► Delete
+//! ```
+//!
+//! So the volumes that a recovery gives up stay, and so do those of a cluster that no longer serves. A volume whose policy
+//! was `Retain` from the start belongs to the user.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::api::{ListParams, Patch, PatchParams};
+use kube::{Api, Client, ResourceExt as _};
+use serde_json::{Value, json};
+use tracing::info;
+
+use crate::facts::World;
+use crate::kubernetes::{Error, with_timeout};
+use crate::objects::names;
+use crate::observe::Resources;
+use crate::plan;
+
+#[derive(Default)]
+pub(super) struct Retention {
+    /// The bound volumes whose policy the user has chosen.
+    foreign: BTreeSet<String>,
+    /// The retained volumes that have no claim, each as `VOLUME of CLAIM`.
+    pub unclaimed: Vec<String>,
+}
+
+impl Retention {
+    /// `keeps`: false if the user wants the volumes to go with the cluster.
+    pub async fn maintain(
+        &mut self,
+        client: &Client,
+        resources: &Resources,
+        world: &World,
+        keeps: bool,
+    ) -> Result<(), Error> {
+        let api = Api::<PersistentVolume>::all(client.clone());
+        let namespace = resources.set.namespace().unwrap_or_default();
+        let selector = format!(
+            "{}={namespace},{}={}",
+            names::VOLUME_NAMESPACE,
+            names::VOLUME_CLUSTER,
+            world.name
+        );
+        // After the claims, so a claim that goes in between still counts.
+        let retained = with_timeout(
+            "list PersistentVolumes",
+            api.list(&ListParams::default().labels(&selector)),
+        )
+        .await?;
+        let history = world.history.as_ref().map(|history| &*history.0);
+        let with_data = plan::members_with_data(world);
+        let history_of = |claim| {
+            history.filter(|_| {
+                with_data
+                    .iter()
+                    .any(|ordinal| resources.layout.claim_ordinal(claim) == Some(*ordinal))
+            })
+        };
+
+        self.unclaimed.clear();
+        for volume in &retained {
+            let noted = volume.annotations().get(names::HISTORY).map(String::as_str);
+            match resources.claims.iter().find(|claim| is_bound_to(volume, claim)) {
+                Some(_) if !keeps => release(&api, volume).await?,
+                Some(claim) if history_of(claim).is_some_and(|history| Some(history) != noted) => {
+                    change(
+                        &api,
+                        volume,
+                        json!({ "metadata": { "annotations": { names::HISTORY: history } } }),
+                    )
+                    .await?;
+                }
+                Some(_) => {}
+                None if volume.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Released") => {}
+                None if noted.is_some() && noted == history && plan::is_complete(world) => {
+                    release(&api, volume).await?;
+                    info!(%namespace, cluster = %world.name, volume = %volume.name_any(), "released a volume that no member needs");
+                }
+                None => {
+                    let claim = volume
+                        .spec
+                        .as_ref()
+                        .and_then(|spec| spec.claim_ref.as_ref()?.name.as_deref());
+                    self.unclaimed
+                        .push(format!("{} of {}", volume.name_any(), claim.unwrap_or_default()));
+                }
+            }
+        }
+
+        for claim in resources.claims.iter().filter(|_| keeps) {
+            let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref());
+            let is_new = |name: &&String| {
+                !name.is_empty()
+                    && !self.foreign.contains(*name)
+                    && retained.iter().all(|volume| volume.name_any() != **name)
+            };
+            let Some(name) = name.filter(is_new) else { continue };
+            let volume = with_timeout("read a PersistentVolume", api.get_opt(name)).await?;
+            let Some(volume) = volume.filter(|volume| is_bound_to(volume, claim)) else {
+                continue;
+            };
+            let policy = volume
+                .spec
+                .as_ref()
+                .and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+            if policy != Some("Delete") {
+                self.foreign.insert(name.clone());
+                continue;
+            }
+            let labels = json!({ names::VOLUME_NAMESPACE: namespace, names::VOLUME_CLUSTER: &*world.name });
+            let patch = json!({
+                "metadata": { "labels": labels, "annotations": { names::HISTORY: history_of(claim) } },
+                "spec": { "persistentVolumeReclaimPolicy": "Retain" },
+            });
+            change(&api, &volume, patch).await?;
+        }
+        Ok(())
+    }
+}
+
+fn is_bound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+    reference.is_some_and(|reference| reference.uid == claim.metadata.uid)
+}
+
+/// Gives the volume its policy back.
+async fn release(api: &Api<PersistentVolume>, volume: &PersistentVolume) -> Result<(), Error> {
+    let labels = json!({ names::VOLUME_NAMESPACE: null, names::VOLUME_CLUSTER: null });
+    let patch = json!({
+        "metadata": { "labels": labels, "annotations": { names::HISTORY: null } },
+        "spec": { "persistentVolumeReclaimPolicy": "Delete" },
+    });
+    change(api, volume, patch).await
+}
+
+/// Fails if the volume has changed since it was read.
+async fn change(api: &Api<PersistentVolume>, volume: &PersistentVolume, mut patch: Value) -> Result<(), Error> {
+    patch["metadata"]["resourceVersion"] = volume.resource_version().into();
+    let params = PatchParams {
+        field_manager: Some(names::MANAGER.to_owned()),
+        ..PatchParams::default()
+    };
+    let name = volume.name_any();
+    let call = format!("change PersistentVolume {name}");
+    with_timeout(&call, api.patch(&name, &params, &Patch::Merge(patch)))
+        .await
+        .map(drop)
+}
