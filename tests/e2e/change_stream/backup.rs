@@ -120,7 +120,11 @@ fn generated_histories_are_restored_at_random_moments() {
     assert!(copy.events(state.revision + 1, 0).unwrap_err().is(Error::Compacted));
     state.revision = copy.revision();
     assert_eq!((copy.state(), copy.v2_keys()), (state, db.v2_keys()));
-    let printed = ok(&dir, &format!("{RUN} --once --endpoints={}", cluster.endpoints()));
+    let replaced = super::backup_lineages::location_of_last_lineage(&dir);
+    let printed = ok(
+        &dir,
+        &format!("{RUN} {replaced} --once --endpoints={}", cluster.endpoints()),
+    );
     assert_has(&printed, &["this cluster's lineage is in"]);
 }
 

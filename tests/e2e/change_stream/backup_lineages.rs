@@ -23,6 +23,20 @@ fn write_and_back_up(dir: &TestDir, node: &Node, value: &str) -> i64 {
     revision
 }
 
+/// With it, a cluster at other URLs may take over.
+pub(super) fn location_of_last_lineage(dir: &TestDir) -> String {
+    let list: Value = serde_json::from_str(ok(dir, "backup list -w json").lines().next().unwrap()).unwrap();
+    let last = list["lineages"].as_array().unwrap().last().unwrap();
+    last["location"].as_str().unwrap().to_owned()
+}
+
+/// Like [`write_and_back_up`], for a cluster that replaces the last one at other URLs.
+fn write_and_take_over(dir: &TestDir, node: &Node, value: &str) -> i64 {
+    let revision = Db::of(node).put("state", value, 0);
+    ok(dir, &format!("{} {}", once(node), location_of_last_lineage(dir)));
+    revision
+}
+
 fn state(node: &Node) -> String {
     String::from_utf8(Db::of(node).keys(0)[0].value.to_vec()).unwrap()
 }
@@ -105,12 +119,16 @@ fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
     let original = start(&dir);
     let first = write_and_back_up(&dir, &original, "first");
     write_and_back_up(&dir, &original, "second");
-    let seen = write_and_back_up(&dir, &restore(&dir, ""), "restored");
+    assert_has(
+        &fails(&dir, &once(&restore(&dir, ""))),
+        &["may still run", &location_of_last_lineage(&dir)],
+    );
+    let seen = write_and_take_over(&dir, &restore(&dir, ""), "restored");
     assert_eq!(state(&restore(&dir, "")), "restored");
 
     let again = restore(&dir, &format!("--revision={first}"));
     assert!(Db::of(&again).revision() > seen);
-    write_and_back_up(&dir, &again, "restored again");
+    write_and_take_over(&dir, &again, "restored again");
     assert_has(&ok(&dir, "backup restore"), &["lacks the writes after revision 2"]);
     assert_eq!(state(&restore(&dir, "")), "restored again");
 
@@ -128,7 +146,7 @@ fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
     );
 
     let chosen = restore(&dir, locations[1]);
-    ok(&dir, &format!("{} {}", once(&chosen), locations[1]));
+    ok(&dir, &format!("{} {}", once(&chosen), locations[2]));
     assert_eq!(ok(&dir, "backup verify").matches("are intact").count(), 4);
     fs::remove_dir_all(dir.path().join(locations[1]).join("base-data")).unwrap();
     assert_has(
@@ -144,7 +162,7 @@ fn an_undo_to_a_moment_before_a_restore_needs_no_force() {
     let original = start(&dir);
     let revision = write_and_back_up(&dir, &original, "good");
     let restored = restore(&dir, "");
-    write_and_back_up(&dir, &restored, "bad");
+    write_and_take_over(&dir, &restored, "bad");
     let endpoint = url(&restored);
     let later = write_and_back_up(&dir, &original, "after the fork");
     let refusal = fails(
@@ -213,7 +231,7 @@ fn a_recovered_or_copied_cluster_continues_and_a_recreated_one_is_stopped() {
     let of_snapshot = config(&dir, binary());
     ok(&dir, &format!("snapshot restore file {}", member_flags(&of_snapshot)));
     let of_snapshot = Node::start(of_snapshot);
-    write_and_back_up(&dir, &of_snapshot, "of a snapshot");
+    write_and_take_over(&dir, &of_snapshot, "of a snapshot");
 
     let imported = start(&dir);
     ok(
@@ -224,7 +242,7 @@ fn a_recovered_or_copied_cluster_continues_and_a_recreated_one_is_stopped() {
             url(&imported)
         ),
     );
-    write_and_back_up(&dir, &imported, "imported");
+    write_and_take_over(&dir, &imported, "imported");
 
     node.kill();
     node.wipe();

@@ -92,13 +92,20 @@ pub fn histories(settings: &Settings) -> String {
     drill.plugin(&["restore", "kv", "--like=kv", "--yes"]).unwrap();
     drill.assert_all_have(1, "who", "production");
     drill.put("who", "drill");
-    wait_backed_up(&drill);
+    crate::kubectl::wait_for("the refusal of the drill's backup", crate::release::TIMEOUT, || {
+        let status = drill.get(&["quoratebackup/kv"])?["status"].to_string();
+        if status.contains("may still run") {
+            Ok(())
+        } else {
+            Err(status)
+        }
+    });
+    drill.wait_status("NotBackedUp");
     drop(drill);
 
     production.put("later", "yes");
     wait_backed_up(&production);
-    let refusal = production.plugin(&["restore", "kv", "--like=kv", "--yes"]).unwrap_err();
-    assert!(refusal.contains("lineages"), "{refusal}");
+    production.plugin(&["restore", "kv", "--like=kv", "--yes"]).unwrap();
     production.assert_all_have(1, "who", "production");
     "neither an empty cluster nor a rehearsal becomes the latest state".to_owned()
 }
