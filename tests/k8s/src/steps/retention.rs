@@ -6,21 +6,14 @@ use crate::settings::Settings;
 
 const DELETE: &str = r#"{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}"#;
 
-/// Gives the free volumes the policy `Delete` while it lives.
+/// Gives all volumes the policy `Delete` while it lives.
 struct DeletingClass(Vec<String>);
 
 impl DeletingClass {
     fn begin() -> Self {
         let volumes = get(&["persistentvolumes"]).unwrap()["items"].take();
-        let free = volumes
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter(|volume| volume["status"]["phase"] == "Available");
-        let class = Self(
-            free.map(|volume| format!("persistentvolume/{}", name_of(volume)))
-                .collect(),
-        );
+        let names = volumes.as_array().unwrap().iter().map(name_of);
+        let class = Self(names.map(|name| format!("persistentvolume/{name}")).collect());
         class.patch(DELETE);
         class
     }
