@@ -3003,6 +3003,13 @@ spec:
                 - Scheduled
                 - Once
                 type: string
+              replaces:
+                description: The lineage of the cluster that this one replaces, if
+                  that had another name or namespace. The backup's error names it.
+                maxLength: 33
+                nullable: true
+                pattern: ^[0-9a-f]+-[0-9a-f]+$
+                type: string
               retention:
                 description: How far back moments stay restorable, such as 7d. By
                   default, nothing is deleted.

@@ -17,7 +17,10 @@
 {{- $given = concat $given $variables }}
 {{- /* The default quota is 2Gi. A member that takes a peer's copy needs room for a second store. */}}
 {{- $half := div (include "quorate.bytes" .Values.storage.size | int64) 2 }}
-{{- if and (lt $half 2147483648) (not (has "--quota-backend-bytes" $given)) }}
+{{- /* The data of a release that runs without this default may not fit it. */}}
+{{- $liveSet := include "quorate.live" . | fromJson }}
+{{- $fitsQuota := or (empty $liveSet) (dig "spec" "template" dict $liveSet | toJson | contains "--quota-backend-bytes") }}
+{{- if and $fitsQuota (lt $half 2147483648) (not (has "--quota-backend-bytes" $given)) }}
 {{- $args = append $args (printf "--quota-backend-bytes=%d" $half) }}
 {{- end }}
 {{- /* Service meshes and source NAT change the address that a peer connects from, and the peer port accepts only one common name anyway. */}}

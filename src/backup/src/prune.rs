@@ -36,8 +36,12 @@ pub async fn find(catalog: &Catalog, now_ms: i64, retention: Duration) -> Result
     };
     let (obsolete, kept) = catalog.bases.split_at(first_kept);
     let oldest = &catalog.bases[first_kept];
+    let (obsolete_offline, kept_offline): (Vec<u64>, Vec<u64>) = catalog
+        .offline_bases
+        .iter()
+        .partition(|number| **number < oldest.first_segment);
     // The older bases are the only substitute for this one. They need the same later segments, so those are not read.
-    if !obsolete.is_empty() && !planted!(PruneUnchecked) {
+    if obsolete.len() + obsolete_offline.len() > 0 && !planted!(PruneUnchecked) {
         match catalog.check_base(oldest).await {
             // Its size was right, and the older ones have been archived before it.
             Ok(()) | Err(Error::Offline(_)) => {}
@@ -46,10 +50,6 @@ pub async fn find(catalog: &Catalog, now_ms: i64, retention: Duration) -> Result
     }
     // A writer may be working on a later base.
     let unfinished_from = format!("{BASE_DATA}/{:012}", newest.first_segment);
-    let (obsolete_offline, kept_offline): (Vec<u64>, Vec<u64>) = catalog
-        .offline_bases
-        .iter()
-        .partition(|number| **number < oldest.first_segment);
     let is_obsolete = |name: &String| {
         let is_of = |number| name.starts_with(&format!("{BASE_DATA}/{number:012}"));
         *name < unfinished_from && kept.iter().all(|base| base.data != *name) && !kept_offline.iter().any(is_of)

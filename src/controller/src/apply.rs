@@ -185,6 +185,7 @@ fn live(owner: &QuorateCluster, set: Option<&StatefulSet>, founders: u32, defaul
         peak_replicas: peak_replicas(owner, set),
         image: image(owner, &defaults.image).unwrap_or_else(|| fallback_image.clone()),
         fallback_image,
+        container: spec.and_then(|spec| spec.template.spec.as_ref()?.containers.first().cloned()),
         claims: spec.and_then(|spec| spec.volume_claim_templates.clone()),
         generation: owner.metadata.generation.unwrap_or_default(),
     }

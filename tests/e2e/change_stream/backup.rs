@@ -120,10 +120,10 @@ fn generated_histories_are_restored_at_random_moments() {
     assert!(copy.events(state.revision + 1, 0).unwrap_err().is(Error::Compacted));
     state.revision = copy.revision();
     assert_eq!((copy.state(), copy.v2_keys()), (state, db.v2_keys()));
-    let replaced = super::backup_lineages::location_of_last_lineage(&dir);
+    let replaces = super::backup_lineages::replaces_last_lineage(&dir);
     let printed = ok(
         &dir,
-        &format!("{RUN} {replaced} --once --endpoints={}", cluster.endpoints()),
+        &format!("{RUN} {replaces} --once --endpoints={}", cluster.endpoints()),
     );
     assert_has(&printed, &["this cluster's lineage is in"]);
 }

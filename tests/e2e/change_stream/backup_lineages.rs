@@ -23,17 +23,18 @@ fn write_and_back_up(dir: &TestDir, node: &Node, value: &str) -> i64 {
     revision
 }
 
-/// With it, a cluster at other URLs may take over.
-pub(super) fn location_of_last_lineage(dir: &TestDir) -> String {
+/// The flag with which a cluster at other URLs may take over.
+pub(super) fn replaces_last_lineage(dir: &TestDir) -> String {
     let list: Value = serde_json::from_str(ok(dir, "backup list -w json").lines().next().unwrap()).unwrap();
     let last = list["lineages"].as_array().unwrap().last().unwrap();
-    last["location"].as_str().unwrap().to_owned()
+    let (_, name) = last["location"].as_str().unwrap().rsplit_once('/').unwrap();
+    format!("--replaces={name}")
 }
 
 /// Like [`write_and_back_up`], for a cluster that replaces the last one at other URLs.
 fn write_and_take_over(dir: &TestDir, node: &Node, value: &str) -> i64 {
     let revision = Db::of(node).put("state", value, 0);
-    ok(dir, &format!("{} {}", once(node), location_of_last_lineage(dir)));
+    ok(dir, &format!("{} {}", once(node), replaces_last_lineage(dir)));
     revision
 }
 
@@ -121,7 +122,7 @@ fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
     write_and_back_up(&dir, &original, "second");
     assert_has(
         &fails(&dir, &once(&restore(&dir, ""))),
-        &["may still run", &location_of_last_lineage(&dir)],
+        &["may still run", &replaces_last_lineage(&dir)],
     );
     let seen = write_and_take_over(&dir, &restore(&dir, ""), "restored");
     assert_eq!(state(&restore(&dir, "")), "restored");
@@ -146,7 +147,8 @@ fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
     );
 
     let chosen = restore(&dir, locations[1]);
-    ok(&dir, &format!("{} {}", once(&chosen), locations[2]));
+    let replaces = replaces_last_lineage(&dir);
+    ok(&dir, &format!("{} {} {replaces}", once(&chosen), locations[1]));
     assert_eq!(ok(&dir, "backup verify").matches("are intact").count(), 4);
     fs::remove_dir_all(dir.path().join(locations[1]).join("base-data")).unwrap();
     assert_has(

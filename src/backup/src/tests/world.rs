@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    fn location(&self) -> Store {
+    pub fn location(&self) -> Store {
         Store::in_memory(Arc::new(self.store.clone()))
     }
 

@@ -61,7 +61,7 @@ pub async fn claim(
             check_related(&own, &family)?;
             // The original of a copy has been here first.
             if histories.is_empty() {
-                check_takeover(&own, &family, options)?;
+                check_takeover(&own, &family, options).await?;
             }
             family.root.below(&own.name())
         }
@@ -206,22 +206,26 @@ fn check_related(own: &Manifest, family: &Family) -> Result<()> {
 }
 
 /// A new lineage becomes the location's latest state. So a drill, which is restored beside a cluster that runs on, must stay
-/// out. A cluster that has one of the other's peer URLs can't run beside it.
-fn check_takeover(own: &Manifest, family: &Family, options: &Options) -> Result<()> {
-    let is_replaced = |other: &Catalog| {
-        let peers = &other.manifest.peers;
-        peers.is_empty() || peers.iter().any(|peer| own.peers.contains(peer)) || options.replaces == Some(other.name())
+/// out. A cluster with the other's peer URLs takes its place, unless that one still advances, as in another network.
+async fn check_takeover(own: &Manifest, family: &Family, options: &Options) -> Result<()> {
+    let Some(last) = family.current().last() else {
+        return Ok(());
     };
-    match family.current().last() {
-        Some(other) if !family.current().any(is_replaced) => Err(Error::Refused(format!(
-            "{} has the backup of the cluster at {}, which may still run. Give a copy of that cluster a new location. If this \
-             cluster replaces it, say so with the location {}",
-            family.root.location,
-            other.manifest.peers.join(", "),
-            family.location_of(other)
-        ))),
-        _ => Ok(()),
+    for other in family.current() {
+        let peers = &other.manifest.peers;
+        let is_in_place = peers.is_empty() || peers.iter().any(|peer| own.peers.contains(peer));
+        let advances = async || head_changes(&other.store, |first, head| head.moment != first.moment).await;
+        if options.replaces == Some(other.name()) || is_in_place && !advances().await? {
+            return Ok(());
+        }
     }
+    Err(Error::Refused(format!(
+        "{} has the backup of the cluster at {}, which may still run. Give a copy of that cluster a new location. If this \
+         cluster replaces it, give --replaces={}",
+        family.root.location,
+        last.manifest.peers.join(", "),
+        last.name()
+    )))
 }
 
 pub fn diverged(store: &Store) -> Error {
@@ -233,22 +237,33 @@ pub fn diverged(store: &Store) -> Error {
 }
 
 async fn wait_for_other_writer(store: &Store, reporter: &dyn Reporter) -> Result<()> {
-    let read = async || {
-        let object = store.get(HEAD).await?;
-        Ok::<_, Error>(object.and_then(|object| Some(object::open::<Head>(&object).ok()?.0)))
-    };
-    let Some(first) = read().await?.filter(|head| head.interval_ms > 0) else {
-        return Ok(());
-    };
-    reporter.note("the last writer did not stop gracefully; checking that it has ended");
-    let deadline = Instant::now() + Duration::from_millis(first.interval_ms) + UPLOAD_TIME;
-    while Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
-        match read().await? {
-            Some(head) if head.interval_ms == 0 => break,
-            Some(head) if head != first => return Err(Error::other_writer(&store.location)),
-            _ => {}
+    if read_head(store).await?.is_some_and(|head| head.interval_ms > 0) {
+        reporter.note("the last writer did not stop gracefully; checking that it has ended");
+        if head_changes(store, |first, head| head != first).await? {
+            return Err(Error::other_writer(&store.location));
         }
     }
     Ok(())
+}
+
+async fn read_head(store: &Store) -> Result<Option<Head>> {
+    let object = store.get(HEAD).await?;
+    Ok(object.and_then(|object| Some(object::open::<Head>(&object).ok()?.0)))
+}
+
+/// Whether a running writer replaces the present head by one that `differs` from it.
+async fn head_changes(store: &Store, differs: fn(&Head, &Head) -> bool) -> Result<bool> {
+    let Some(first) = read_head(store).await?.filter(|head| head.interval_ms > 0) else {
+        return Ok(false);
+    };
+    let deadline = Instant::now() + Duration::from_millis(first.interval_ms) + UPLOAD_TIME;
+    while Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+        match read_head(store).await? {
+            Some(head) if head.interval_ms == 0 => break,
+            Some(head) if differs(&first, &head) => return Ok(true),
+            _ => {}
+        }
+    }
+    Ok(false)
 }

@@ -51,6 +51,10 @@ pub struct BackupSpec {
     #[schemars(length(max = 10), regex(pattern = r"^[1-9][0-9]*[smhd]$"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<String>,
+    /// The lineage of the cluster that this one replaces, if that had another name or namespace. The backup's error names it.
+    #[schemars(length(max = 33), regex(pattern = r"^[0-9a-f]+-[0-9a-f]+$"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<String>,
     /// When to restore the latest state into a temporary directory, in the form of cron.
     #[schemars(length(min = 1, max = 253))]
     #[serde(default, skip_serializing_if = "Option::is_none")]

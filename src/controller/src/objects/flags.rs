@@ -55,7 +55,8 @@ fn name_of(flag: &str) -> &str {
     flag.split_once('=').map_or(flag, |(name, _)| name)
 }
 
-pub fn arguments(cluster: &Cluster<'_>) -> Vec<String> {
+/// `fits_quota`: whether a small volume lowers the default quota.
+pub fn arguments(cluster: &Cluster<'_>, fits_quota: bool) -> Vec<String> {
     let Cluster { name, namespace, .. } = cluster;
     let domain = cluster.host_domain();
     let clients = &cluster.spec.clients;
@@ -106,7 +107,7 @@ pub fn arguments(cluster: &Cluster<'_>) -> Vec<String> {
         .any(|variable| variable.name == "ETCD_QUOTA_BACKEND_BYTES");
     // A member that takes a peer's copy needs room for a second store.
     let half = mebibytes(&cluster.spec.storage.size).map(|size| size / 2);
-    let fitting = half.filter(|half| *half < DEFAULT_QUOTA_MEBIBYTES && !has_variable);
+    let fitting = half.filter(|half| fits_quota && *half < DEFAULT_QUOTA_MEBIBYTES && !has_variable);
     if let Some(quota) = server.quota.as_deref().and_then(mebibytes).or(fitting) {
         arguments.push(format!("--quota-backend-bytes={}", quota << 20));
     }

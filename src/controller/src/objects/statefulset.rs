@@ -30,6 +30,8 @@ pub struct LiveFields {
     pub fallback_image: String,
     /// Those of the StatefulSet that exists, because they can't change. `None` for a new one.
     pub claims: Option<Vec<PersistentVolumeClaim>>,
+    /// That of the StatefulSet that exists. Its data may not fit a default that it lacks.
+    pub container: Option<Container>,
     pub generation: i64,
 }
 
@@ -41,6 +43,7 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
         image,
         fallback_image,
         claims,
+        container: before,
         generation,
     } = live;
     let mut metadata = cluster.meta(cluster.name.clone());
@@ -75,7 +78,7 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
                     annotations: Some(options.annotations.clone()).filter(|annotations| !annotations.is_empty()),
                     ..ObjectMeta::default()
                 }),
-                spec: Some(pod(cluster, image)),
+                spec: Some(pod(cluster, image, before.as_ref())),
             },
             volume_claim_templates: Some(claims.unwrap_or_else(|| vec![claim(cluster)])),
             ..StatefulSetSpec::default()
@@ -96,7 +99,7 @@ pub fn secret(cluster: &Cluster<'_>, role: &str) -> String {
     }
 }
 
-fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
+fn pod(cluster: &Cluster<'_>, image: String, before: Option<&Container>) -> PodSpec {
     let spec = cluster.spec;
     let placement = &spec.placement;
     let pull_secrets = spec.image_pull_secrets.iter().map(|secret| LocalObjectReference {
@@ -137,7 +140,7 @@ fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
         tolerations: some(placement.tolerations.clone()),
         affinity: affinity::affinity(cluster),
         topology_spread_constraints: affinity::constraints(cluster),
-        containers: vec![container(cluster, image)],
+        containers: vec![container(cluster, image, before)],
         volumes: Some(volumes),
         ..PodSpec::default()
     }
@@ -177,7 +180,22 @@ fn secret_volume(name: &str, secret: String, password_key: Option<&str>) -> Volu
     }
 }
 
-fn container(cluster: &Cluster<'_>, image: String) -> Container {
+fn container(cluster: &Cluster<'_>, image: String, before: Option<&Container>) -> Container {
+    let has_quota = |before: &Container| {
+        before
+            .args
+            .iter()
+            .flatten()
+            .any(|flag| flag.starts_with("--quota-backend-bytes"))
+    };
+    let has_limit = |before: &Container| {
+        let limits = before
+            .resources
+            .as_ref()
+            .and_then(|resources| resources.limits.as_ref());
+        limits.is_some_and(|limits| limits.contains_key("memory"))
+    };
+    let may_limit = cluster.spec.resources.is_none() || before.is_none_or(has_limit);
     let port = |name: &str, container_port| ContainerPort {
         name: Some(name.to_owned()),
         container_port,
@@ -213,7 +231,7 @@ fn container(cluster: &Cluster<'_>, image: String) -> Container {
             variables(names::founders_map(&cluster.name), None),
             variables(names::binding_map(&cluster.name), Some(true)),
         ]),
-        args: Some(flags::arguments(cluster)),
+        args: Some(flags::arguments(cluster, before.is_none_or(has_quota))),
         ports: Some(vec![
             port(cluster.client_port_name(), 2379),
             port("etcd-server-ssl", 2380),
@@ -221,7 +239,10 @@ fn container(cluster: &Cluster<'_>, image: String) -> Container {
         ]),
         liveness_probe: Some(probes::liveness()),
         readiness_probe: Some(probes::readiness()),
-        resources: Some(with_defaults(cluster.spec.resources.clone().unwrap_or_default())),
+        resources: Some(with_defaults(
+            cluster.spec.resources.clone().unwrap_or_default(),
+            may_limit,
+        )),
         volume_mounts: Some(mounts),
         ..Container::default()
     }
@@ -296,7 +317,12 @@ fn quantities<const N: usize>(amounts: [(&str, &str); N]) -> BTreeMap<String, Qu
 }
 
 /// Adds each default that the user has left out, unless it would put a request above its limit.
-fn with_defaults(mut own: ResourceRequirements) -> ResourceRequirements {
+fn with_defaults(mut own: ResourceRequirements, may_limit: bool) -> ResourceRequirements {
+    // That asks for the class Guaranteed, in which Kubernetes takes the limits for the requests.
+    let has_both = |limits: &BTreeMap<_, _>| limits.contains_key("cpu") && limits.contains_key("memory");
+    if own.requests.is_none() && own.limits.as_ref().is_some_and(has_both) {
+        return own;
+    }
     let (requests, limits) = (own.requests.get_or_insert_default(), own.limits.get_or_insert_default());
     for (name, default) in quantities([("cpu", "100m"), ("memory", "256Mi")]) {
         if limits.get(&name).is_none_or(|limit| is_at_most(&default, limit)) {
@@ -304,7 +330,7 @@ fn with_defaults(mut own: ResourceRequirements) -> ResourceRequirements {
         }
     }
     for (name, default) in quantities([("memory", "1Gi")]) {
-        if requests.get(&name).is_none_or(|request| is_at_most(request, &default)) {
+        if may_limit && requests.get(&name).is_none_or(|request| is_at_most(request, &default)) {
             limits.entry(name).or_insert(default);
         }
     }

@@ -23,6 +23,7 @@ pub(super) fn live(replicas: u32) -> LiveFields {
         image: concat!("quorate:", env!("CARGO_PKG_VERSION")).to_owned(),
         fallback_image: String::new(),
         claims: None,
+        container: None,
         generation: 1,
     }
 }
@@ -146,6 +147,8 @@ fn partial_resources_keep_the_defaults_that_fit() {
         resources(json!({ "limits": { "memory": "2Gi" } })),
         json!({ "requests": { "cpu": "100m", "memory": "256Mi" }, "limits": { "memory": "2Gi" } })
     );
+    let guaranteed = json!({ "limits": { "cpu": "2", "memory": "8Gi" } });
+    assert_eq!(resources(guaranteed.clone()), guaranteed);
     assert_eq!(
         resources(json!({ "limits": { "memory": "64Mi" } }))["requests"],
         json!({ "cpu": "100m" })
@@ -170,4 +173,19 @@ fn the_default_quota_leaves_a_small_volume_room_for_a_second_store() {
     );
     let own = json!({ "storage": { "size": "1Gi" }, "server": { "quota": "768Mi" } });
     assert_eq!(quota(own).unwrap(), "--quota-backend-bytes=805306368");
+}
+
+#[test]
+fn a_cluster_that_runs_without_the_default_quota_and_limit_gets_neither() {
+    let owner = cluster(json!({ "storage": { "size": "1Gi" }, "resources": { "requests": { "cpu": "1" } } }));
+    let container = Some(Default::default());
+    let set = statefulset(
+        &Cluster::new(&owner, "cluster.local"),
+        LiveFields { container, ..live(3) },
+    );
+    assert!(!json!(set).to_string().contains("--quota"));
+    assert_eq!(
+        json!(set)["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"],
+        json!({})
+    );
 }

@@ -68,6 +68,15 @@ impl Retention {
             let noted = volume.annotations().get(names::HISTORY).map(String::as_str);
             match resources.claims.iter().find(|claim| is_bound_to(volume, claim)) {
                 Some(_) if !keeps => release(&api, volume).await?,
+                // Somebody has released all volumes of the cluster, and has meant those that it has left.
+                Some(_) if policy(volume) == Some("Delete") => {
+                    change(
+                        &api,
+                        volume,
+                        json!({ "spec": { "persistentVolumeReclaimPolicy": "Retain" } }),
+                    )
+                    .await?;
+                }
                 Some(claim) if history_of(claim).is_some_and(|history| Some(history) != noted) => {
                     change(
                         &api,
@@ -105,11 +114,7 @@ impl Retention {
             let Some(volume) = volume.filter(|volume| is_bound_to(volume, claim)) else {
                 continue;
             };
-            let policy = volume
-                .spec
-                .as_ref()
-                .and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
-            if policy != Some("Delete") {
+            if policy(&volume) != Some("Delete") {
                 self.foreign.insert(name.clone());
                 continue;
             }
@@ -122,6 +127,10 @@ impl Retention {
         }
         Ok(())
     }
+}
+
+fn policy(volume: &PersistentVolume) -> Option<&str> {
+    volume.spec.as_ref()?.persistent_volume_reclaim_policy.as_deref()
 }
 
 fn is_bound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {

@@ -14,13 +14,12 @@ use crate::conditions::{self, AVAILABLE, ClusterCondition, DEGRADED, OUTAGE_AHEA
 use crate::crd::{OnDelete, OnScaleDown, QuorateCluster};
 use crate::execute::{self, Executor};
 use crate::facts::World;
-use crate::kubernetes::ErrorKind;
 use crate::observe::assemble::{self, DesiredState};
 use crate::observe::lost_volumes::{self, NodeFailures};
 use crate::observe::tasks::TaskObjects;
 use crate::observe::{MemberStatuses, Resources};
 use crate::plan::{self, Action, Plan};
-use crate::{apply, secrets};
+use crate::{apply, kubernetes, secrets};
 
 impl Reconciler {
     pub(super) async fn attempt(&mut self) -> Result<Requeue, RoundError> {
@@ -70,7 +69,7 @@ impl Reconciler {
         }
         if is_fresh {
             self.surveyed = members;
-            self.survey(owner.as_ref(), resources, &world).await?;
+            self.survey(owner.as_ref(), resources, &world).await;
         }
         world.has_free_node = self.spread.has_free_node();
         // First, so that the users work again when a restore is ready.
@@ -102,9 +101,11 @@ impl Reconciler {
             && self.conditions.iter().any(is_only_crowded)
         {
             let client = &self.context.client;
-            self.spread
+            let requested = self
+                .spread
                 .request_move(client, &self.namespace, resources, &world)
-                .await?;
+                .await;
+            self.tolerate(requested);
         }
         let has_tasks = !updates.is_empty() || resources.is_switching();
         // A restore that stays in Git is stalled for good, and needs no fast rounds.
@@ -140,27 +141,22 @@ impl Reconciler {
     }
 
     /// Looks after what belongs to no namespace: volumes and Nodes.
-    async fn survey(
-        &mut self,
-        owner: Option<&QuorateCluster>,
-        resources: &Resources,
-        world: &World,
-    ) -> Result<(), RoundError> {
+    async fn survey(&mut self, owner: Option<&QuorateCluster>, resources: &Resources, world: &World) {
         if !self.context.can_read_nodes || world.is_paused {
-            return Ok(());
+            return;
         }
         let client = &self.context.client;
         let keeps = owner.is_none_or(|owner| owner.spec.storage.on_delete == OnDelete::Keep);
-        let surveyed = async {
-            self.retention.maintain(client, resources, world, keeps).await?;
-            self.spread.observe(client, resources, world).await
-        };
-        match surveyed.await {
-            // The members are looked after all the same.
-            Err(error) if error.kind == ErrorKind::Forbidden => self.obstacle = Some(("Denied", error.to_string())),
-            surveyed => surveyed?,
+        let retained = self.retention.maintain(client, resources, world, keeps).await;
+        let observed = self.spread.observe(client, resources, world).await;
+        self.tolerate(retained.and(observed));
+    }
+
+    /// A platform may forbid changes of volumes, and repairs and restores must go on all the same.
+    fn tolerate(&self, result: Result<(), kubernetes::Error>) {
+        if let Err(error) = result {
+            warn!(namespace = %self.namespace.name, cluster = %self.name, %error, "could not retain volumes or spread members");
         }
-        Ok(())
     }
 
     fn all_conditions(

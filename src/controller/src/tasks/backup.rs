@@ -127,7 +127,7 @@ impl Round<'_> {
         if self.has_ended() && self.trial.is_none() && spec.trial_restore_schedule.is_none() {
             return self.outcome(&workload, None).await;
         }
-        let Some(set) = super::members(self.namespace, cluster).await? else {
+        let Some(mut set) = super::members(self.namespace, cluster).await? else {
             self.outcome(&workload, None).await?;
             return Ok(Progress::no_cluster(cluster));
         };
@@ -138,8 +138,15 @@ impl Round<'_> {
             ));
         };
         // The pods take their image and placement from the members' template, so a bad one would stop the backup too.
-        workload.is_frozen =
-            has_untried_template(&set) && Some(self.status.observed_generation) == self.backup.metadata.generation;
+        let is_untried = has_untried_template(&set);
+        if let Some(members) = &mut set.spec {
+            match &self.memory.tried_template {
+                _ if !is_untried => self.memory.tried_template = Some(members.template.clone()),
+                Some(tried) => members.template = tried.clone(),
+                // The controller has restarted, so only the workload has that template.
+                None => workload.is_frozen = Some(self.status.observed_generation) == self.backup.metadata.generation,
+            }
+        }
         let pod = backup_pod(self.backup, workload.pod(&set).await?);
         let has_pods = set.spec.as_ref().and_then(|spec| spec.replicas) != Some(0);
         if !has_pods && spec.mode != BackupMode::Once {
@@ -253,6 +260,8 @@ fn backup_pod(backup: &QuorateBackup, mut pod: JobPod) -> JobPod {
             .iter()
             .map(|retention| format!("--retention={retention}")),
     );
+    pod.command
+        .extend(spec.replaces.iter().map(|lineage| format!("--replaces={lineage}")));
     pod.command
         .extend(spec.store.recipients.iter().map(|key| format!("--recipient={key}")));
     pod.command.extend(match spec.mode {

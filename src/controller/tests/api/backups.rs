@@ -123,7 +123,19 @@ async fn a_backup_follows_only_a_template_with_which_a_member_serves() {
         .api
         .faults(|call| (call.verb == "delete").then_some(crate::Fault::Refused(503)));
     fixture.create_cluster(json!({ "image": "new" }));
-    pass(60).await;
+    pass(30).await;
+    fixture.api.edit("quoratebackups", "a", "kubectl", |backup| {
+        backup["spec"]["retention"] = "7d".into()
+    });
+    pass(30).await;
+    assert!(
+        fixture
+            .api
+            .get("deployments", "a-backup")
+            .unwrap()
+            .to_string()
+            .contains("--retention=7d")
+    );
     assert_eq!(image(), before);
     fixture.api.heal();
     pass(120).await;

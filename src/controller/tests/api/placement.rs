@@ -64,6 +64,22 @@ async fn only_the_history_that_a_volume_has_held_releases_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_bound_volume_is_retained_again_and_a_refusal_stops_no_other_work() {
+    let (fixture, _controller) = with_volumes(1, json!({})).await;
+    fixture
+        .api
+        .faults(|call| (call.resource == VOLUMES && call.is_write()).then_some(Fault::Refused(422)));
+    fixture.api.edit(VOLUMES, "pv-0", "kubectl", |volume| {
+        volume["spec"]["persistentVolumeReclaimPolicy"] = "Delete".into()
+    });
+    fixture.create_cluster(json!({ "replicas": 3 }));
+    fixture.settles(3).await;
+    fixture.api.heal();
+    pass(40).await;
+    assert_eq!(policy(&fixture, 0), "Retain");
+}
+
+#[tokio::test(start_paused = true)]
 async fn volumes_that_are_to_go_with_their_cluster_keep_their_policy() {
     let (fixture, _controller) = with_volumes(1, json!({})).await;
     fixture.create_cluster(json!({ "replicas": 1, "storage": { "onDelete": "Delete" } }));

@@ -1,6 +1,5 @@
 //! `quoratectl backup run`.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,6 +51,9 @@ pub struct Arguments {
     /// Give the first lineage a directory below LOCATION, as all later ones have
     #[arg(long)]
     per_lineage: bool,
+    /// The lineage of the cluster that this one replaces, if they have different peer URLs
+    #[arg(long, value_name = "LINEAGE")]
+    replaces: Option<String>,
     /// Serve /metrics and /status at this address, such as 127.0.0.1:2382
     #[arg(long, value_name = "ADDRESS")]
     listen_metrics: Option<String>,
@@ -72,9 +74,7 @@ impl Arguments {
             once: self.once,
             new_base: self.new_base,
             per_lineage: self.per_lineage,
-            replaces: Path::new(&self.location.location)
-                .file_name()
-                .map(|name| name.display().to_string()),
+            replaces: self.replaces,
             clock: quorate_stream::now_ms,
         };
         let console = Arc::new(Console::default());

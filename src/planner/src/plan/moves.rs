@@ -79,7 +79,8 @@ pub(super) fn needless_crowd(cluster: &Cluster<'_>) -> Option<String> {
     let could_spread = world.has_free_node && cluster.voters().count() >= VOTERS_MIN;
     let (node, pods) = could_spread.then(|| crowded_node(world))??;
     Some(format!(
-        "{} share Node {node}, so its loss costs the quorum, although another Node could take a member",
+        "{} share Node {node}, so its loss costs the quorum, although another Node could take a member. If none moves by \
+         itself, make room there, and annotate one of their claims with quorate.io/move=true",
         world.pod_names(&pods)
     ))
 }

@@ -65,9 +65,10 @@ pub(super) fn kept(cluster: &Cluster<'_>) -> Vec<Ordinal> {
     kept.map(|(ordinal, _)| ordinal).collect()
 }
 
-/// Whether every member has all writes of the history that serves, so that a volume which has left it is needed no more.
+/// Whether all desired members have all writes of the history that serves, so that a volume which has left it is needed no more.
 pub fn is_complete(world: &World) -> bool {
-    matches!(State::of(world), State::Running(cluster) if cluster.are_all_steady())
+    let is_whole = u32::try_from(world.members().len()) == Ok(world.desired());
+    is_whole && matches!(State::of(world), State::Running(cluster) if cluster.are_all_steady())
 }
 
 /// The pods whose volumes hold the history that serves.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, PodTemplateSpec};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use tokio::time::Instant;
@@ -40,6 +40,8 @@ pub(super) struct Memory {
     /// The first moments that the continuous backup has reported after the creation of this single one.
     moments: Vec<Timestamp>,
     pub hibernated_at: Option<Instant>,
+    /// The last template of the members with which one of them was ready.
+    pub tried_template: Option<PodTemplateSpec>,
     /// The errors and the gaps that a pod has reported last, with its uid.
     faults: (Option<String>, [u64; 2]),
     /// Those that the metrics lack.
