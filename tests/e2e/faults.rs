@@ -402,6 +402,10 @@ fn a_leader_refuses_writes_that_would_end_its_full_followers() {
     };
     let refusal = (0..1000).find_map(|number| write(number).err()).unwrap();
     assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
+    until("the leader to report it", LIMIT, || {
+        let report = quorate_kit::http::get(cluster[0].address(), "/quorate/member").unwrap();
+        report.text().contains("isFull").then_some(())
+    });
     let delete = DeleteRangeRequest::single("0");
     let deleted: DeleteRangeResponse = handle().block_on(rpc.unary(DELETE, &delete)).unwrap();
     assert_eq!(deleted.deleted, 1);

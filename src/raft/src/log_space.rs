@@ -105,7 +105,7 @@ impl LogSpace {
         has_space && !self.is_refused_for_quorum(grows_store)
     }
 
-    fn is_refused_for_quorum(&self, grows_store: bool) -> bool {
+    pub(crate) fn is_refused_for_quorum(&self, grows_store: bool) -> bool {
         grows_store && self.is_quorum_full.load(Ordering::Relaxed)
     }
 

@@ -417,6 +417,11 @@ impl Node {
         self.shared.proposer.is_log_full()
     }
 
+    /// Whether this member leads, and refuses growth because too few members have space for it.
+    pub fn is_quorum_full(&self) -> bool {
+        self.shared.proposer.is_quorum_full()
+    }
+
     pub fn status(&self) -> RaftStatus {
         let metrics = self.shared.raft.metrics();
         let committed = metrics.borrow_watched().cluster_committed;

@@ -265,6 +265,10 @@ impl Proposer {
         self.space.is_full(self.queue.lock().outstanding())
     }
 
+    pub(crate) fn is_quorum_full(&self) -> bool {
+        self.space.is_refused_for_quorum(true)
+    }
+
     /// The log can get more space when it needs some.
     pub(crate) fn log_grows(&self) -> bool {
         self.space.grows()

@@ -68,9 +68,9 @@ pub async fn run(member: Arc<Member>, config: Config) {
         let check = tokio::task::spawn_blocking(move || find(&checked.0, &checked.1, has_compactor));
         let Ok(mut found) = check.await else { return };
         // A volume can be full for a moment although the live data fit.
-        let lacks_space = !member.has_disk_space();
+        let lacks_space = !member.has_disk_space() || member.node.is_quorum_full();
         if std::mem::replace(&mut lacked_space, lacks_space) && lacks_space {
-            found.push((Warning::Full, "a volume".to_owned()));
+            found.push((Warning::Full, "its own volume, or those that a quorum needs".to_owned()));
         }
         let mut current = Vec::from_iter(found.iter().map(|(warning, _)| *warning));
         current.sort_by_key(|warning| *warning as u8);

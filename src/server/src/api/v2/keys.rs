@@ -321,6 +321,7 @@ impl V2 {
         })?;
         let response = WatchBody {
             missed,
+            unfinished: None,
             ticket,
             fence: fence::Signal::of(&head.headers),
             _permit: permit,
@@ -330,7 +331,7 @@ impl V2 {
         let lines = stream::unfold(response, |mut response| async {
             response.next().await.map(|line| (line, response))
         });
-        let body = Body::from_stream(stream::StreamExt::map(lines, Ok::<Bytes, Error>));
+        let body = Body::from_stream(lines);
         Ok(with_headers(response::json(200, body), member, index))
     }
 
@@ -435,6 +436,8 @@ impl<T: Fn(i64) -> String> RemainingBody<T> {
 struct WatchBody<T> {
     /// Events from before the request.
     missed: VecDeque<Arc<SharedEvent>>,
+    /// A long event, and how much of it has been sent.
+    unfinished: Option<(Arc<SharedEvent>, usize)>,
     /// `None` if the response is already complete.
     ticket: Option<Ticket>,
     fence: fence::Signal,
@@ -444,7 +447,27 @@ struct WatchBody<T> {
 }
 
 impl<T: Fn(i64) -> String> WatchBody<T> {
-    async fn next(&mut self) -> Option<Bytes> {
+    /// A long event goes out in copied parts, so that a client which stops reading holds one part, and the backlog can drop
+    /// the rest.
+    async fn next(&mut self) -> Option<Result<Bytes, Error>> {
+        const PART_BYTES: usize = 32 << 10;
+        let (notice, sent) = match self.unfinished.take() {
+            Some(unfinished) => unfinished,
+            None => (self.next_event().await?, 0),
+        };
+        let Some(text) = notice.text(&self.time) else {
+            // An error breaks the connection, so that the client does not take half an event for the response.
+            return (sent > 0).then_some(Err(Error::TooManyRequests));
+        };
+        if text.len() <= PART_BYTES {
+            return Some(Ok(text));
+        }
+        let end = text.len().min(sent + PART_BYTES);
+        self.unfinished = (end < text.len()).then_some((notice, end));
+        Some(Ok(Bytes::copy_from_slice(&text[sent..end])))
+    }
+
+    async fn next_event(&mut self) -> Option<Arc<SharedEvent>> {
         let notice = match (self.missed.pop_front(), &mut self.ticket) {
             (Some(notice), _) => notice,
             (None, Some(ticket)) => tokio::select! {
@@ -458,6 +481,39 @@ impl<T: Fn(i64) -> String> WatchBody<T> {
         if !self.stream {
             self.ticket = None;
         }
-        notice.text(&self.time)
+        Some(notice)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_store::tables::v2::Tree;
+
+    use super::super::backlog::Backlog;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_stops_within_a_long_event_holds_only_a_part_of_it() {
+        let backlog = Backlog::new(0);
+        let mut keys = Tree::new(0);
+        let mut rewrite = || {
+            let mut write = super::super::waiters::tests::write();
+            write.value = Some(vec![b'v'; 500_000].into());
+            keys.set(b"/a", write).unwrap();
+            backlog.notice(&keys.take_changes()[0].event)
+        };
+        let mut body = WatchBody {
+            missed: [rewrite()].into(),
+            unfinished: None,
+            ticket: None,
+            fence: fence::Signal::of(&http::HeaderMap::new()),
+            _permit: None,
+            stream: true,
+            time: |_| String::new(),
+        };
+        let part = body.next().await.unwrap().unwrap();
+        assert!(part.len() < 100_000 && part.is_unique());
+        rewrite();
+        body.next().await.unwrap().unwrap_err();
     }
 }

@@ -214,11 +214,11 @@ impl Source for Waiters {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use quorate_store::tables::v2::Write;
 
-    fn write() -> Write {
+    pub fn write() -> Write {
         Write {
             value: Some(b"1"[..].into()),
             ttl: None,
