@@ -202,6 +202,35 @@ async fn one_deletion_of_long_keys_ends_the_alarm() {
     assert_eq!(delivered.events.len(), 1, "{delivered:?}");
 }
 
+/// The write that waits for the deleted bytes would have them compacted at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_at_the_quota_reaches_its_watchers_with_the_previous_values() {
+    let own = start_with(|config| config.flag("--quota-backend-bytes=2Mi"));
+    let rpc = own.node.rpc();
+    fill(&rpc, 100_000).await;
+    let RangeRequest { key, range_end, .. } = prefix("live/");
+    let create = WatchCreateRequest {
+        key,
+        range_end,
+        prev_kv: true,
+        start_revision: get(&rpc, "none").await.unwrap().header.unwrap().revision + 1,
+        ..WatchCreateRequest::default()
+    };
+    let request_union = Some(RequestUnion::CreateRequest(create));
+    delete_all(&rpc, "live/").await;
+    let write = until_async("a write", LIMIT, async || put(&rpc, "after", "1").await.ok());
+    let watch = async {
+        // As a watcher does that has to reconnect.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let mut watch = rpc.bidi(WATCH, &WatchRequest { request_union }).await.unwrap();
+        assert!(watch.next::<WatchResponse>(LIMIT).await.unwrap().unwrap().created);
+        watch.next::<WatchResponse>(LIMIT).await.unwrap().unwrap()
+    };
+    let (_, delivered) = tokio::join!(write, watch);
+    assert!(!delivered.events.is_empty(), "{delivered:?}");
+    assert!(delivered.events.iter().all(|event| event.prev_kv.is_some()));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_explicit_retention_keeps_its_revisions() {
     for retention in [KEEP_HISTORY, "--auto-compaction-retention=1h"] {

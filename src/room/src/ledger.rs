@@ -37,6 +37,9 @@ pub struct Ledger {
     pub revision: i64,
     /// The revision of a few seconds ago.
     pub settled_revision: i64,
+    /// The revision of a second ago, if keys were deleted since. Deletions turn live data into history at once, so the
+    /// compaction that frees them would overtake even the watchers that keep up.
+    pub before_deletions: Option<i64>,
     /// −1 if the store was never compacted.
     pub compacted: i64,
     /// False if the operator has set a retention, or the cluster takes no compactions now.
@@ -76,6 +79,8 @@ pub enum Step {
     AwaitRemoval {
         is_urgent: bool,
     },
+    /// The next compaction must wait for [`Ledger::before_deletions`] to advance.
+    AwaitWatchers,
     EndRead {
         id: u64,
         cause: Resource,
@@ -123,7 +128,15 @@ impl Ledger {
         } else {
             half.min(self.settled_revision)
         };
-        (self.may_compact && revision > oldest).then_some(Step::Compact { revision, cause })
+        if !self.may_compact || revision <= oldest {
+            return None;
+        }
+        Some(
+            match self.before_deletions.map_or(revision, |before| before.min(revision)) {
+                revision if revision > oldest => Step::Compact { revision, cause },
+                _ => Step::AwaitWatchers,
+            },
+        )
     }
 
     /// Whether stalled reads must give their memory back, and no others may add theirs meanwhile.

@@ -33,7 +33,10 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub struct Reclaimer {
     pub reads: LongReads,
-    recent: parking_lot::Mutex<Recent>,
+    /// The room that the store and the log have had. A replaced file is freed gradually, and that must cost no history.
+    recent_room: parking_lot::Mutex<Recent<4>>,
+    /// The number of live keys, which falls only through deletions.
+    recent_keys: parking_lot::Mutex<Recent<1>>,
     /// Held while a compaction is proposed, or each waiting write would halve the history again.
     turn: Mutex<()>,
 }
@@ -70,20 +73,16 @@ impl Member {
         let room = volume.file + volume.available.unwrap_or(0);
         let wal = self.node.wal();
         let log_bytes = wal.segments() as u64 * wal.segment_bytes();
-        let mut recent = self.reclaimer.recent.lock();
+        let mut recent = self.reclaimer.recent_room.lock();
         recent.record(std::time::Instant::now(), revision, room + log_bytes);
         let volume_bytes = if store.is_full() {
             // Writes are refused, so the space that is still free is of no use to them.
             store.quota_used_bytes()
         } else {
             // What the log has taken meanwhile does not come back. That includes its next segment and its spare.
-            room.max(
-                recent
-                    .volume_bytes()
-                    .saturating_sub(log_bytes + 2 * wal.segment_bytes()),
-            )
+            room.max(recent.peak().saturating_sub(log_bytes + 2 * wal.segment_bytes()))
         };
-        let settled_revision = recent.settled_revision();
+        let settled_revision = recent.revision();
         drop(recent);
         let file = |resource, limit, demand| Usage {
             resource,
@@ -120,6 +119,7 @@ impl Member {
             resident_bytes: has_readers.then(anonymous_bytes).flatten().unwrap_or(0),
             revision,
             settled_revision,
+            before_deletions: self.revision_before_deletions(revision),
             compacted: store.compacted(),
             may_compact: self.compacts_for_room() && !is_stopped,
             is_dispensable: demand.file_bytes == 0 && self.node.have_others_room(),
@@ -127,6 +127,14 @@ impl Member {
             queued_bytes: store.quota_used_bytes().saturating_sub(store.quota_committed_bytes()),
             reads,
         }
+    }
+
+    /// See [`Ledger::before_deletions`].
+    fn revision_before_deletions(&self, revision: i64) -> Option<i64> {
+        let mut recent = self.reclaimer.recent_keys.lock();
+        let keys = self.store.live_keys() as u64;
+        recent.record(std::time::Instant::now(), revision, keys);
+        (keys < recent.peak()).then(|| recent.revision())
     }
 
     /// Whether old revisions give way to new writes. A standby compacts when its source does.
@@ -145,7 +153,7 @@ impl Member {
         match step {
             // Boxed, because a proposal may wait for room itself.
             Step::Compact { .. } => Box::pin(self.compact_for_room(demand)).await?,
-            Step::AwaitRemoval { is_urgent: false } => {}
+            Step::AwaitRemoval { is_urgent: false } | Step::AwaitWatchers => {}
             Step::AwaitRemoval { is_urgent: true } => {
                 self.store.skip_compaction_hashes();
                 self.store.commit_soon();

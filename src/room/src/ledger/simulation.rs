@@ -76,7 +76,7 @@ impl Member {
                 self.reads.retain(|read| read.id != id);
                 self.ended_reads += 1;
             }
-            Some(Step::AwaitRemoval { .. }) | None => {}
+            Some(Step::AwaitRemoval { .. } | Step::AwaitWatchers) | None => {}
         }
         let pinned = self.reads.iter().filter_map(|read| read.revision).min();
         let removable = self.compacted.min(pinned.unwrap_or(i64::MAX));

@@ -55,6 +55,21 @@ fn compactions_halve_the_history_and_pass_the_last_seconds_only_in_need() {
 }
 
 #[test]
+fn a_compaction_stays_behind_fresh_deletions() {
+    let step = |compacted| {
+        let ledger = Ledger {
+            compacted,
+            before_deletions: Some(990),
+            ..ledger(quota(0, 100 * MB))
+        };
+        ledger.next_step()
+    };
+    let cause = Resource::Quota;
+    assert_eq!(step(985), Some(Step::Compact { revision: 990, cause }));
+    assert_eq!(step(990), Some(Step::AwaitWatchers));
+}
+
+#[test]
 fn the_full_volume_of_a_minority_costs_no_recent_revision() {
     let step = |is_dispensable| {
         let usage = Usage {
