@@ -32,8 +32,12 @@ impl Volume {
 
     /// Whether the store may grow.
     pub fn admits_growth(self) -> bool {
+        // A small file never has as many free pages as the reserve, unless it is nearly empty.
+        let free_pages_min = (self.file / 4).clamp(self.reserve / 4, self.reserve);
+        // The reserve is restored only whole, so what the log has given back lies beside it.
+        let spare = self.reserved + self.available.unwrap_or(0);
         // If the free pages turn out to be gaps, the writes take the reserve down to its half, and end there.
-        self.reserved >= self.reserve || self.reserved >= self.reserve / 2 && self.free_pages() >= self.reserve
+        self.reserved >= self.reserve || spare >= self.reserve / 2 && self.free_pages() >= free_pages_min
     }
 
     /// The space beyond the reserve that new rows can count on. A quarter of a file may be gaps.
@@ -109,6 +113,9 @@ mod tests {
         assert!(!volume(200, 190, 0, 60).admits_growth());
         assert!(volume(200, 100, 0, 60).admits_growth());
         assert!(!volume(200, 100, 0, 28).admits_growth());
+        assert!(volume(200, 100, 16, 28).admits_growth());
+        assert!(volume(120, 90, 0, 60).admits_growth() && !volume(120, 91, 0, 60).admits_growth());
+        assert!(!volume(20, 5, 0, 60).admits_growth());
         assert_eq!(volume(200, 100, 10, 64).room(), 60 * MIB);
     }
 

@@ -49,6 +49,29 @@ async fn a_full_volume_takes_writes_again_after_a_delete_alone() {
     });
 }
 
+/// What stays is too large for a copy in the reserve, so only the free pages can take the writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_full_volume_takes_writes_again_after_a_partial_delete() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let _small = Tmpfs::mount(dir.path(), 256);
+    let node = Node::start(Config::new(binary(), dir.path()).flag("--memory-limit=128MiB"));
+    let rpc = node.rpc();
+    for (prefix, keys) in [("gone", 100), ("kept", 140)] {
+        for number in 0..keys {
+            put_at(&rpc, format!("{prefix}/{number}"), noise(500_000)).await;
+        }
+    }
+    // The ballast also takes the space that a purge of the log frees meanwhile.
+    until_async("a refusal", LIMIT, async || {
+        fill_up(&dir.path().join("ballast"));
+        put(&rpc, "more", noise(500_000)).await.err()
+    })
+    .await;
+    delete_all(&rpc, "gone/").await;
+    until_async("a write", LIMIT, async || put(&rpc, "after", "1").await.ok()).await;
+}
+
 /// Each removed row lies between rows that stay, so its removal rewrites two leaves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_of_scattered_rows_ends_on_a_full_volume() {
