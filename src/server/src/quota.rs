@@ -23,7 +23,7 @@ use tracing::{info, warn};
 
 /// A member that finishes a compaction within this time has no backlog of them.
 const COMPACTION_LAG_MAX: Duration = Duration::from_secs(1);
-/// How long a write above the quota waits for the commit of queued changes. Others may keep coming.
+/// How long a write above the quota waits for a commit of the queued changes to begin. Others may keep coming.
 const QUEUED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The one proposal of the alarm that all refused requests wait for.
@@ -91,7 +91,9 @@ impl Member {
             let committed = self.store.quota_committed_bytes();
             let is_over_quota = committed.saturating_add(cost) >= quota;
             // Queued records may replace larger ones, as the first start after a restore does with the v2 history.
-            let may_shrink = self.store.quota_used_bytes() > committed && Instant::now() < settled_by;
+            // A commit that has begun in time may take as long as the disk needs.
+            let has_begun_in_time = Instant::now() < settled_by + self.store.commit_pending_for();
+            let may_shrink = self.store.quota_used_bytes() > committed && has_begun_in_time;
             if is_over_quota && !is_reclaiming && !is_freeing_space && !may_shrink {
                 if is_exhausted(committed, quota, Some(cost)) {
                     *self.nospace_proposal.refused_bytes.lock() = Some(cost);
