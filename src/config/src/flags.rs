@@ -198,7 +198,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Clustering, Full, "discovery-insecure-skip-tls-verify", Kind::Bool, "false", at!("discovery-config"."client"."secure"."insecure-skip-tls-verify"), "v3 discovery: accept any server certificate."),
     flag(Clustering, Full, "discovery-cert", Kind::Text, "", at!("discovery-config"."client"."secure"."cert"), "v3 discovery: client certificate file."),
     flag(Clustering, Full, "discovery-key", Kind::Text, "", at!("discovery-config"."client"."secure"."key"), "v3 discovery: client key file."),
-    flag(Clustering, Full, "discovery-cacert", Kind::Text, "", at!("discovery-config"."client"."secure"."cacert"), "v3 discovery: CA bundle file."),
+    flag(Clustering, Full, "discovery-cacert", Kind::Text, "", at!("discovery-config"."client"."secure"."cacert"), "CA bundle file for --discovery-endpoints or --discovery."),
     flag(Clustering, Full, "discovery-user", Kind::Text, "", at!("discovery-config"."client"."auth"."username"), "v3 discovery: user name."),
     flag(Clustering, Full, "discovery-password", Kind::Text, "", at!("discovery-config"."client"."auth"."password"), "v3 discovery: password."),
     flag(Clustering, Full, "discovery-fallback", Kind::DiscoveryFallback, "exit", Nowhere, "What to do when discovery fails: only exit, because etcd's v2 proxy is gone."),

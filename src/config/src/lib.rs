@@ -73,8 +73,12 @@ pub enum Discovery {
     None,
     /// `--discovery-srv`
     Srv(Srv),
-    /// `--discovery` and `--discovery-proxy`
-    Url { url: String, proxy: String },
+    /// `--discovery`, `--discovery-proxy` and `--discovery-cacert`
+    Url {
+        url: String,
+        proxy: String,
+        ca: Option<PathBuf>,
+    },
     /// `--discovery-endpoints` and related flags
     Keys(Box<KeyDiscovery>),
 }

@@ -85,14 +85,25 @@ fn discovery_follows_a_redirect_and_logs_in_without_logging_secrets() {
         .unwrap()
         .text();
     let token = url.rsplit('/').next().unwrap();
-    for (web_login, proxy_login, wanted) in [
-        ("web:hunter%403@", "", "407 Proxy Authentication Required"),
+    for (ca_variable, web_login, proxy_login, wanted) in [
         (
+            "SSL_CERT_FILE",
+            "web:hunter%403@",
+            "",
+            "407 Proxy Authentication Required",
+        ),
+        (
+            "SSL_CERT_FILE",
             "web:hunter4@",
             "user:hunter2@",
             "check the user and password in --discovery",
         ),
-        ("web:hunter%403@", "user:hunter2@", "ready to serve client requests"),
+        (
+            "ETCD_DISCOVERY_CACERT",
+            "web:hunter%403@",
+            "user:hunter2@",
+            "ready to serve client requests",
+        ),
     ] {
         let proxy = format!("--discovery-proxy={proxy_login}127.0.0.1:{}", proxy.port);
         let mut config = members(dir.path(), 1, |config| config.flag(&proxy)).remove(0);
@@ -101,7 +112,7 @@ fn discovery_follows_a_redirect_and_logs_in_without_logging_secrets() {
                 "ETCD_DISCOVERY".into(),
                 format!("http://{web_login}127.0.0.1:{http}//{token}/"),
             ),
-            ("SSL_CERT_FILE".into(), tls.ca.display().to_string()),
+            (ca_variable.into(), tls.ca.display().to_string()),
         ];
         let node = Node::launch(config);
         wait_for_log(&node, wanted);

@@ -126,7 +126,7 @@ pub trait Service {
 /// The service that the settings name.
 pub fn connect(runtime: &Handle, settings: &Discovery) -> Result<Box<dyn Service>, Error> {
     Ok(match settings {
-        Discovery::Url { url, proxy } => Box::new(HttpWeb::service(runtime.clone(), url, proxy)?),
+        Discovery::Url { url, proxy, ca } => Box::new(HttpWeb::service(runtime.clone(), url, proxy, ca.clone())?),
         Discovery::Keys(keys) => Box::new(KeyService::new(runtime.clone(), keys)?),
         Discovery::None | Discovery::Srv(_) => return Err(Error::Settings("no service is given".to_owned())),
     })

@@ -71,7 +71,8 @@ pub(super) fn discovery(settings: &Settings) -> Discovery {
     let url = settings.text("discovery");
     if !url.is_empty() {
         let proxy = settings.text("discovery-proxy");
-        return Discovery::Url { url, proxy };
+        let ca = path(settings, "discovery-cacert");
+        return Discovery::Url { url, proxy, ca };
     }
     let endpoints = given_list(settings, "discovery-endpoints");
     if !endpoints.is_empty() {

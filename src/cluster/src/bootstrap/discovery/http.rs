@@ -1,10 +1,13 @@
-//! Sends the requests to a discovery service. As in etcd, certificates are verified with the system's roots, and only
-//! `--discovery-proxy` names a proxy, not the environment.
+//! Sends the requests to a discovery service. As in etcd, only `--discovery-proxy` names a proxy, not the environment.
+
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Request;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use quorate_client::http::{Client, InvalidUrl, Location, Proxies, Proxy};
+use quorate_client::{ClientTls, ClientTlsOptions};
 use tokio::runtime::Handle;
 
 use super::Error;
@@ -18,15 +21,23 @@ pub struct HttpWeb {
 }
 
 impl HttpWeb {
-    /// The service at `--discovery`. `proxy` is `--discovery-proxy` or empty.
-    pub fn service(runtime: Handle, url: &str, proxy: &str) -> Result<UrlService<Self>, Error> {
+    /// The service at `--discovery`. `proxy` is `--discovery-proxy` or empty. Without `ca`, the system's roots apply.
+    pub fn service(runtime: Handle, url: &str, proxy: &str, ca: Option<PathBuf>) -> Result<UrlService<Self>, Error> {
         let invalid = |flag| move |error: InvalidUrl| Error::Url(flag, error.to_string());
         let base = Location::parse(url).map_err(invalid("--discovery"))?;
         let proxies = match proxy {
             "" => Proxies::default(),
             proxy => Proxies::always(Proxy::parse(proxy).map_err(invalid("--discovery-proxy"))?),
         };
-        let client = Client::new(None).with_connect_timeout(DIAL_TIMEOUT);
+        let trust = |ca| {
+            ClientTls::load(ClientTlsOptions {
+                trusted_ca_file: Some(ca),
+                ..ClientTlsOptions::default()
+            })
+        };
+        let tls = ca.map(trust).transpose();
+        let tls = tls.map_err(|error| Error::Settings(format!("--discovery-cacert: {error}")))?;
+        let client = Client::new(tls.map(Arc::new)).with_connect_timeout(DIAL_TIMEOUT);
         let client = client.with_proxies(proxies).with_redirects();
         Ok(UrlService {
             url: format!("{}/TOKEN", base.server),
