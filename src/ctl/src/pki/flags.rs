@@ -23,10 +23,10 @@ Clients use ca.pem and their own folder:
   etcdctl --cacert=pki/ca.pem --cert=pki/clients/root/client.pem \\
     --key=pki/clients/root/client-key.pem …";
 
-/// Prints the flags of one member and one client of the directory.
-pub fn print(pki: &PkiDir, output: &mut Output) -> Result<()> {
+/// Prints the flags of the first member and the first client among `named`.
+pub fn print(pki: &PkiDir, named: &[Leaf], output: &mut Output) -> Result<()> {
     let leaves = pki.leaves()?;
-    let find = |role: Role| leaves.iter().find(|leaf| leaf.role == role);
+    let find = |role: Role| named.iter().find(|leaf| leaf.role == role);
     let ca = quoted(&pki.bundle());
     let pair = |leaf: &Leaf| (quoted(&leaf.cert()), quoted(&leaf.key()));
     if let Some((server, peer)) = find(Role::Server).zip(find(Role::Peer)) {
@@ -45,7 +45,7 @@ pub fn print(pki: &PkiDir, output: &mut Output) -> Result<()> {
              To keep clients off its peer port, etcd also needs --peer-cert-allowed-cn={PEER}",
             server.owner
         ));
-    } else {
+    } else if leaves.iter().all(|leaf| leaf.role != Role::Server) {
         output.line("\nThere is no member yet: add one with --member NAME=HOST[,HOST…]");
     }
     if let Some(client) = find(Role::Client) {

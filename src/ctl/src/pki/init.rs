@@ -69,7 +69,9 @@ impl Arguments {
         let pki = PkiDir::create(dir)?;
         // Check everything before the first file is written.
         let mut missing = Vec::new();
-        for (leaf, hosts) in self.required(&pki)? {
+        let required = self.required(&pki)?;
+        let named = Vec::from_iter(required.iter().map(|(leaf, _)| leaf.clone()));
+        for (leaf, hosts) in required {
             if self.is_missing(&leaf, &hosts)? {
                 missing.push((leaf, hosts));
             }
@@ -91,7 +93,7 @@ impl Arguments {
                 super::warn_if_truncated(&created, &authority.certificate, output);
             }
         }
-        flags::print(&pki, output)
+        flags::print(&pki, &if named.is_empty() { pki.leaves()? } else { named }, output)
     }
 
     fn check_names(&self) -> Result<()> {

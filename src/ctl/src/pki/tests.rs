@@ -429,3 +429,15 @@ fn text_in_certificates_stays_text() {
     }
     assert!(pki.ok("show").contains(r"a\u{1b}[2J\nb\u{202e}"));
 }
+
+#[test]
+fn init_prints_the_flags_of_what_it_was_given() {
+    let pki = Pki::created();
+    let said = pki.ok("init --client zoo");
+    assert!(
+        said.contains("zoo/client-key.pem") && !said.contains("member"),
+        "{said}"
+    );
+    let said = pki.ok("init --member m1=10.0.0.2");
+    assert!(said.contains("Start m1 with") && !said.contains("etcdctl"), "{said}");
+}
