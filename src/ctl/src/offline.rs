@@ -71,6 +71,9 @@ pub struct ToEtcd {
     /// Make this member the only one of its cluster, if the others are lost for good
     #[arg(long)]
     force_new_cluster: bool,
+    /// Only check that the conversion succeeds. Do that on all members before you convert one
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Give the free space of a stopped member's store back to the disk
@@ -108,22 +111,26 @@ pub struct Migrate {
 
 impl ToEtcd {
     pub fn run(self, output: &mut Output) -> Result<()> {
-        let reverted = convert::to_etcd(&self.dirs.location(), self.force_new_cluster)?;
+        let reverted = convert::to_etcd(&self.dirs.location(), self.force_new_cluster, self.dry_run)?;
         let data_dir = self.dirs.data_dir.display();
         let Some(reverted) = reverted else {
             output.line(format_args!("{data_dir} has etcd's format already"));
             return Ok(());
         };
-        output.line(format_args!(
-            "{data_dir} is now a data directory of etcd. The files of Quorate are in {}",
-            reverted.kept.display()
-        ));
+        output.line(match &reverted.kept {
+            Some(kept) => format!(
+                "{data_dir} is now a data directory of etcd. The files of Quorate are in {}",
+                kept.display()
+            ),
+            None => format!("{data_dir} can be converted, and is still a data directory of Quorate"),
+        });
+        let is_converted = reverted.kept.is_some();
         let written = match reverted.way {
-            convert::Way::Resumed => return Ok(()),
-            convert::Way::Original => {
+            convert::Way::Original if is_converted => {
                 output.line("it has etcd's own files again, because the new cluster had given it nothing newer");
                 return Ok(());
             }
+            convert::Way::Resumed | convert::Way::Original => return Ok(()),
             convert::Way::Exported(written) => written,
         };
         output.line(format_args!(
@@ -140,7 +147,7 @@ impl ToEtcd {
         } else {
             output.line(need);
         }
-        if written.members > 1 {
+        if is_converted && written.members > 1 {
             output.line(format_args!(
                 "run this on each of the {} members, and then start etcd on them",
                 written.members

@@ -182,6 +182,10 @@ fn the_way_back_refuses_a_member_whose_last_write_is_undecided() {
     wait::until("the append", LIMIT, || (written() > before + 10_000.0).then_some(()));
     node.kill();
     undecided.abort();
+    assert!(!to_etcd(node, &["--dry-run"]).0);
+    // The refusal that follows shows that this has converted nothing.
+    let (is_done, printed) = to_etcd(node, &["--dry-run", "--force-new-cluster"]);
+    assert!(is_done && printed.contains("can be converted"), "{printed}");
     let (is_done, printed) = to_etcd(node, &[]);
     assert!(!is_done && printed.contains("nothing was changed"), "{printed}");
     assert!(

@@ -36,8 +36,8 @@ use crate::{Contents, DataDir, Record, export, inspect, open};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Reverted {
-    /// Where the files of Quorate are now.
-    pub kept: PathBuf,
+    /// Where the files of Quorate are now. `None` after a dry run.
+    pub kept: Option<PathBuf>,
     pub way: Way,
 }
 
@@ -60,15 +60,15 @@ pub struct Written {
     pub has_v2_data: bool,
 }
 
-/// `alone`: the member keeps all of its log, and becomes the only one of its cluster. Returns `None` if the directory
-/// is etcd's already.
-pub fn to_etcd(location: &Location, alone: bool) -> Result<Option<Reverted>> {
+/// `alone`: the member keeps all of its log, and becomes the only one of its cluster. A dry run does all the work, and then
+/// discards it. Returns `None` if the directory is etcd's already.
+pub fn to_etcd(location: &Location, alone: bool, is_dry_run: bool) -> Result<Option<Reverted>> {
     let root = &location.data_dir;
     let wal_dir = location.wal_dir.as_deref();
     let swap = Swap::lock(&Paths::new(root, wal_dir))?;
     if let Some((Direction::ToEtcd, kept)) = swap.finish()? {
         return Ok(Some(Reverted {
-            kept,
+            kept: Some(kept),
             way: Way::Resumed,
         }));
     }
@@ -96,7 +96,12 @@ pub fn to_etcd(location: &Location, alone: bool) -> Result<Option<Reverted>> {
         wal.close()?;
         way
     })?;
-    let kept = swap.commit(Direction::ToEtcd)?;
+    let kept = if is_dry_run {
+        swap.discard_staged()?;
+        None
+    } else {
+        Some(swap.commit(Direction::ToEtcd)?)
+    };
     Ok(Some(Reverted { kept, way }))
 }
 
