@@ -6,7 +6,7 @@
 //!   [`halts`]: it cannot follow, and keeps what it has;
 //!   [`reconnections`]: a connection to the source ends at the worst moment; [`v2`]: imports and snapshots of v2 data;
 //! - [`backup`]: restores of generated histories; [`backup_faults`]: damaged backups, other writers, full disks;
-//!   [`backup_lineages`]: restored and unrelated clusters, and the last release;
+//!   [`backup_lineages`]: restored and unrelated clusters, and the last release; [`backup_log`]: the moments of changes;
 //!   [`s3`]: a real object store; [`staging`]: restores beside a running member, as the controller runs them;
 //! - [`new_history`]: revisions and terms after a restore, a forced start or a promotion;
 //!   [`running_clients`]: kube-apiserver and Patroni during a restore.
@@ -17,6 +17,7 @@ mod apiserver;
 mod backup;
 mod backup_faults;
 mod backup_lineages;
+mod backup_log;
 mod cutover;
 mod halts;
 mod history;

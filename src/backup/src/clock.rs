@@ -12,9 +12,17 @@ use crate::format_time;
 use crate::headers::{Base, Jump, Moment};
 use crate::{Error, Result};
 use quorate_store::planted;
+use quorate_types::proto::quorate::Checkpoint;
 
 /// A member sends a checkpoint at least once a second. After a longer pause, the backup was not running.
-pub const CHECKPOINT_PAUSE_MAX_MS: i64 = 2000;
+const CHECKPOINT_PAUSE_MAX_MS: i64 = 2000;
+
+/// Whether the backup has followed the cluster from a checkpoint of this time to the next one.
+pub fn is_seamless(time_ms: i64, next: &Checkpoint) -> bool {
+    // A stream begins with whole tables.
+    let is_new_stream = next.leases.as_ref().is_some_and(|leases| leases.is_whole);
+    !is_new_stream && (next.time_ms - time_ms).abs() <= CHECKPOINT_PAUSE_MAX_MS
+}
 /// The clocks of two members may differ by this much.
 const SKEW_MAX_MS: i64 = 500;
 const FORWARD_JUMP_MIN_MS: i64 = 10_000;

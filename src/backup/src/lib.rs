@@ -10,7 +10,7 @@
 //! * [`catalog`] — what the backup of one lineage contains, and which moments can be restored;
 //! * [`family`] — all lineages at a location, and the choice among them; `clock` — from a time to a position;
 //! * [`writer`] — keeps a backup current; [`prune`] — deletes what is too old; [`verify`] — reads all of it;
-//! * [`replay`] — the state at one moment, for a restore or an [`undo`].
+//! * [`replay`] — the state at one moment, for a restore or an [`undo`]; [`key_log`] — when keys have changed.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -20,6 +20,7 @@ pub mod encryption;
 mod error;
 pub mod family;
 mod headers;
+pub mod key_log;
 mod object;
 pub mod prune;
 pub mod replay;

@@ -1,9 +1,10 @@
 //! `quoratectl backup`: the commands of the package `quorate-backup`.
 //!
 //! * `run` — keeps a backup current, and serves its metrics;
-//! * `restore` — makes a data directory; `undo` — puts a prefix back;
+//! * `restore` — makes a data directory; `undo` — puts a prefix back; `log` — tells when its keys have changed;
 //! * `upkeep` — `list`, `verify` and `prune`.
 
+mod log;
 mod restore;
 mod run;
 mod undo;
@@ -52,6 +53,7 @@ enum Command {
         #[command(flatten)]
         keys: Keys,
     },
+    Log(log::Arguments),
     Restore(Box<restore::Arguments>),
     Undo(undo::Arguments),
     /// Delete what is needed only for older moments. The newest base always stays
@@ -115,6 +117,7 @@ impl Arguments {
                 let identities = Identities::read(&keys.identity)?;
                 upkeep::verify(&runtime, &location.open(&runtime, Depth::All)?, &identities, output)
             }
+            Command::Log(arguments) => arguments.run(&runtime, output),
             Command::Restore(arguments) => arguments.run(&runtime, output),
             Command::Undo(arguments) => arguments.run(&runtime, &self.cluster, output),
             Command::Prune {

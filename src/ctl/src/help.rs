@@ -5,7 +5,10 @@ use clap::Command;
 use crate::common::terminal::help_entry;
 
 const GROUPS: [(&str, &[&str]); 10] = [
-    ("Keys", &["get", "put", "del", "txn", "watch", "lease", "lock", "elect"]),
+    (
+        "Keys",
+        &["get", "ls", "put", "del", "txn", "watch", "lease", "lock", "elect"],
+    ),
     (
         "Cluster",
         &[

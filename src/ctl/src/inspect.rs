@@ -4,6 +4,7 @@ mod audit;
 mod du;
 mod limit;
 mod log_level;
+mod ls;
 pub mod quotas;
 mod top;
 
@@ -19,6 +20,7 @@ pub use self::audit::Audit;
 pub use self::du::Du;
 pub use self::limit::Limit;
 pub use self::log_level::LogLevel;
+pub use self::ls::Ls;
 pub use self::top::Top;
 use crate::common::{Dialect, GlobalFlags, UsageError, runtime};
 
@@ -47,7 +49,7 @@ fn explain(status: Status) -> anyhow::Error {
 }
 
 /// A key or a name on one line. Bytes that are not UTF-8 become `\xNN`.
-fn shown(bytes: &[u8]) -> String {
+pub fn shown(bytes: &[u8]) -> String {
     let chunks = bytes.utf8_chunks();
     chunks.fold(String::new(), |text, chunk| {
         text + &quorate_pki::text::printable(chunk.valid()) + &chunk.invalid().escape_ascii().to_string()

@@ -7,7 +7,7 @@
 //! * [`import`] — takes over the data of another cluster; [`standby`] — keeps a read-only copy of one;
 //! * [`new_member`], [`source_flags`] and [`time_flags`] — the flags that these share;
 //! * [`status`] — a cluster on one screen; [`bench`] — loads one and measures it;
-//! * [`inspect`] — `du`, `top`, `limit`, `audit` and `log-level`; [`console`] — the web console on loopback;
+//! * [`inspect`] — `ls`, `du`, `top`, `limit`, `audit` and `log-level`; [`console`] — the web console on loopback;
 //! * [`template`] — keeps configuration files equal to keys; [`text_file`] — reads the files of users;
 //! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
 //! * [`kubernetes`] — Secrets in Kubernetes; [`job`] — the command of the controller's pods;
@@ -85,6 +85,7 @@ enum Command {
     Import(Box<import::Arguments>),
     Standby(Box<standby::Arguments>),
     Status(Box<status::Arguments>),
+    Ls(Box<inspect::Ls>),
     Du(Box<inspect::Du>),
     Top(Box<inspect::Top>),
     Limit(Box<inspect::Limit>),
@@ -267,6 +268,7 @@ impl CommandLine {
             Some(Command::Backup(arguments)) => return arguments.run(output),
             Some(Command::Standby(arguments)) => return arguments.run(output),
             Some(Command::Status(status)) => return status.run(output),
+            Some(Command::Ls(ls)) => return ls.run(output),
             Some(Command::Du(du)) => return du.run(output),
             Some(Command::Audit(audit)) => return audit.run(output),
             Some(Command::Top(top)) => return top.run(output),

@@ -376,7 +376,7 @@ fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMe
         "VERSION",
         "BEHIND",
         "SIZE",
-        "IN USE",
+        "QUOTA",
         "CERTIFICATE",
         "ENDPOINT",
     ];
@@ -504,7 +504,8 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         Severity::Plain
     };
     let bytes = |bytes: i64| size(u64::try_from(bytes).unwrap_or_default());
-    let used = (status.db_size_in_use * 100).checked_div(status.db_size).unwrap_or(0);
+    // etcd tells its quota since 3.6.
+    let used = (status.db_size_in_use * 100).checked_div(status.db_size_quota.max(0));
     [
         name,
         id,
@@ -512,7 +513,7 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         plain(printable_lines(&version)),
         Cell(behind.to_string(), severity),
         plain(bytes(status.db_size)),
-        plain(format!("{used}%")),
+        plain(used.map_or_else(|| "-".to_owned(), |used| format!("{used}%"))),
         certificate,
         url,
     ]

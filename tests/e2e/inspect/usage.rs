@@ -161,6 +161,25 @@ fn du_prints_a_tree_in_which_keys_stay_text() {
 }
 
 #[test]
+fn ls_lists_one_level_over_several_pages() {
+    let test = start_with(|config| config);
+    let gateway = Gateway::of(&test.node);
+    let many = Vec::from_iter((0..1100).map(|number| format!("/many/{number:04}")));
+    for keys in many.chunks(100) {
+        let put = |key| json!({ "request_put": { "key": base64(key) } });
+        gateway.ok("kv/txn", json!({ "success": Vec::from_iter(keys.iter().map(put)) }));
+    }
+    for key in [&b"/a/b/c"[..], b"/a/b/d", b"/a/\x1b\n\xff", b"top"] {
+        assert_eq!(gateway.put(key, "1").0, 200);
+    }
+    assert_eq!(ctl(&test.node, "ls"), "/a/\n/many/\ntop\n");
+    assert_eq!(ctl(&test.node, "ls /a"), "/a/\\u{1b}\\n\\xff\n/a/b/\n");
+    assert_eq!(ctl(&test.node, "ls /many/"), many.join("\n") + "\n");
+    let listed: Value = serde_json::from_str(&ctl(&test.node, "ls /a/b/c -w json")).unwrap();
+    assert_eq!(listed, json!({ "entries": [{ "name": "/a/b/c", "is_folder": false }] }));
+}
+
+#[test]
 fn a_user_with_one_prefix_learns_nothing_of_the_others() {
     let test = start_with(|config| config.flag("--bcrypt-cost=4").flag("--prefix-quotas=/hidden/=1MiB"));
     let anonymous = Gateway::of(&test.node);

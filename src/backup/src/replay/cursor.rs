@@ -3,7 +3,7 @@
 use quorate_types::proto::quorate::{Changes, Checkpoint};
 
 use crate::Target;
-use crate::clock::{CHECKPOINT_PAUSE_MAX_MS, Window};
+use crate::clock::{Window, is_seamless};
 use crate::headers::{Base, Moment};
 
 /// Whether a replay from this base can reach the target.
@@ -97,13 +97,8 @@ impl Cursor {
     /// Says how the state differs from the target, if the backup was not following the cluster then.
     pub fn warning(&self) -> Option<String> {
         let moment = self.moment;
-        // A stream begins with whole tables.
-        let is_seamless = |next: &Checkpoint| {
-            let is_new_stream = next.leases.as_ref().is_some_and(|leases| leases.is_whole);
-            !is_new_stream && (next.time_ms - moment.time_ms).abs() <= CHECKPOINT_PAUSE_MAX_MS
-        };
         match (self.target, &self.next) {
-            (_, Some(next)) if is_seamless(next) => None,
+            (_, Some(next)) if is_seamless(moment.time_ms, next) => None,
             (Target::Time(time_ms), Some(next)) if time_ms > moment.time_ms => Some(format!(
                 "the backup knows no times between {moment} and {}, so it uses the former. --revision reaches the writes in between",
                 Moment::of(next)
