@@ -400,9 +400,13 @@ async fn flags_take_effect_bootstrap_defrag() {
     let threshold = |megabytes: u32| format!("--bootstrap-defrag-threshold-megabytes={megabytes}");
     let mut own = start_with(|config| config.flag(&threshold(1000)));
     let rpc = own.node.rpc();
-    for _ in 0..8 {
+    for _ in 0..7 {
         put(&rpc, "a", noise(1 << 20)).await.unwrap();
     }
+    // The stop commits these values. If one commit added and removed them, they would leave no free pages.
+    own.node.terminate();
+    own.node.restart();
+    put(&own.node.rpc(), "a", noise(1 << 20)).await.unwrap();
     // A compaction yields to other work, so it can outlast the default timeout beside other tests.
     own.node
         .etcdctl()
