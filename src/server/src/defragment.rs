@@ -18,8 +18,10 @@ const MEMBER_DELAY: Duration = Duration::from_secs(10);
 /// Where clients overwrite many values, free pages come back soon.
 const COOLDOWN_FACTOR: u32 = 20;
 const COOLDOWN_MIN: Duration = Duration::from_secs(60);
-/// The pause after a failed defragmentation.
-const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+/// The pause after a failed defragmentation doubles from the first to the last of these. It begins short, because a copy gives up
+/// as soon as a write needs its room.
+const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// Either pause ends after this part of it if the volume is full, because writes are refused meanwhile.
 const FULL_VOLUME_DIVISOR: u32 = 20;
 /// The store frees a replaced file gradually, and restores its reserve within this time.
@@ -36,6 +38,7 @@ pub async fn on_request(member: &Arc<Member>) -> Result<(), Status> {
 pub async fn when_needed(member: Arc<Member>) {
     let should_shrink = || member.ledger(Demand::default()).should_shrink();
     let is_full = || member.store.is_full() || member.node.is_log_full();
+    let mut retry_interval = Duration::ZERO;
     loop {
         sleep(2 * CHECK_INTERVAL).await;
         let quota = member.limits.quota_bytes;
@@ -61,9 +64,15 @@ pub async fn when_needed(member: Arc<Member>) {
         );
         let begun = Instant::now();
         // The health service keeps reporting "serving", because all members may defragment within seconds of each other.
-        let rest = match run(&member, true).await {
-            Ok(()) => (begun.elapsed() * COOLDOWN_FACTOR).max(COOLDOWN_MIN),
-            Err(_) => RETRY_INTERVAL,
+        let has_succeeded = run(&member, true).await.is_ok();
+        let cooldown = begun.elapsed() * COOLDOWN_FACTOR;
+        let rest = if has_succeeded {
+            retry_interval = Duration::ZERO;
+            cooldown.max(COOLDOWN_MIN)
+        } else {
+            retry_interval = cooldown.max(2 * retry_interval);
+            retry_interval = retry_interval.clamp(RETRY_INTERVAL_MIN, RETRY_INTERVAL_MAX);
+            retry_interval
         };
         sleep(rest / FULL_VOLUME_DIVISOR).await;
         sleep_unless(rest - rest / FULL_VOLUME_DIVISOR, is_full).await;
