@@ -41,6 +41,11 @@ pub fn zero_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
     sys::zero_range(file, offset, len)
 }
 
+/// Gives the blocks of a range back to the volume. The fallback returns [`io::ErrorKind::Unsupported`].
+pub fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    sys::punch_hole(file, offset, len)
+}
+
 /// Allocates blocks for a range, and extends the file if needed. The range must hold no data, because the fallback
 /// writes zeros.
 pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {

@@ -74,9 +74,14 @@ pub fn read_direct(file: &File, offset: u64, out: &mut [u8]) -> io::Result<()> {
     Ok(())
 }
 
+const PUNCH_HOLE: FallocateFlags = FallocateFlags::PUNCH_HOLE.union(FallocateFlags::KEEP_SIZE);
+
+pub fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    Ok(retry_on_intr(|| fallocate(file, PUNCH_HOLE, offset, len))?)
+}
+
 pub fn zero_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
-    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-    match retry_on_intr(|| fallocate(file, flags, offset, len)) {
+    match retry_on_intr(|| fallocate(file, PUNCH_HOLE, offset, len)) {
         Ok(()) => Ok(()),
         Err(error @ (Errno::IO | Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
         // File systems without holes return various error codes.

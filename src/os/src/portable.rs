@@ -45,6 +45,10 @@ pub fn read_direct(_file: &File, _offset: u64, _out: &mut [u8]) -> io::Result<()
     unsupported("direct I/O")
 }
 
+pub fn punch_hole(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
+    unsupported("holes in files")
+}
+
 pub fn zero_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
     const CHUNK_BYTES: u64 = 1 << 20;
     let zeros = vec![0; len.min(CHUNK_BYTES) as usize];

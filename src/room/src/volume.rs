@@ -7,6 +7,9 @@
 //! The reserve is a file that the store gives back in pieces when a write finds no space. While it is incomplete, the
 //! member accepts only writes that fit into the free pages. Those writes may use half of the reserve. The other half is
 //! for deletes, compactions and the log. A copy of the file may borrow most of it, and ends as soon as one of these needs space.
+//!
+//! Neither the log nor the reserve can use the file's free pages. So near a full volume, the store *trims* its file: it punches
+//! holes for them. That needs no room, unlike a copy, but leaves the gaps within pages.
 
 const MIB: u64 = 1 << 20;
 
@@ -30,14 +33,28 @@ impl Volume {
         self.file.saturating_sub(self.in_use)
     }
 
+    /// The reserve is restored only whole, so what the log has given back lies beside it.
+    pub fn spare(self) -> u64 {
+        self.reserved + self.available.unwrap_or(0)
+    }
+
+    /// How much of its free pages the file should give back, so that the reserve is whole and the log can add a segment.
+    pub fn bytes_to_trim(self) -> u64 {
+        // The log's segments are larger on a larger volume.
+        let segment = (self.file / 8).clamp(self.reserve / 4, self.reserve);
+        if self.available.is_none() || self.spare() >= self.reserve + segment {
+            return 0;
+        }
+        // Twice as much, so that the next commit is not short again.
+        self.reserve + 2 * segment - self.spare()
+    }
+
     /// Whether the store may grow.
     pub fn admits_growth(self) -> bool {
         // A small file never has as many free pages as the reserve, unless it is nearly empty.
         let free_pages_min = (self.file / 4).clamp(self.reserve / 4, self.reserve);
-        // The reserve is restored only whole, so what the log has given back lies beside it.
-        let spare = self.reserved + self.available.unwrap_or(0);
         // If the free pages turn out to be gaps, the writes take the reserve down to its half, and end there.
-        self.reserved >= self.reserve || spare >= self.reserve / 2 && self.free_pages() >= free_pages_min
+        self.reserved >= self.reserve || self.spare() >= self.reserve / 2 && self.free_pages() >= free_pages_min
     }
 
     /// The space beyond the reserve that new rows can count on. A quarter of a file may be gaps.
@@ -117,6 +134,14 @@ mod tests {
         assert!(volume(120, 90, 0, 60).admits_growth() && !volume(120, 91, 0, 60).admits_growth());
         assert!(!volume(20, 5, 0, 60).admits_growth());
         assert_eq!(volume(200, 100, 10, 64).room(), 60 * MIB);
+    }
+
+    #[test]
+    fn a_short_volume_takes_free_pages_back() {
+        assert_eq!(volume(192, 64, 24, 64).bytes_to_trim(), 0);
+        assert_eq!(volume(192, 64, 1, 64).bytes_to_trim(), 47 * MIB);
+        assert_eq!(volume(192, 64, 2, 28).bytes_to_trim(), 82 * MIB);
+        assert_eq!(volume(8000, 4000, 63, 64).bytes_to_trim(), 65 * MIB);
     }
 
     #[test]

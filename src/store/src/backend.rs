@@ -244,6 +244,7 @@ impl Backend {
             options: options.clone(),
             replaced: Vec::new(),
             was_slow: false,
+            exhausted: None,
         };
         committer.publish()?;
         let worker = if stepped {

@@ -2,6 +2,8 @@
 //! caller requests a flush. It commits them as one transaction, publishes the new state, and frees rows that no reader
 //! needs from memory any more. It works in turns on a thread of its own; a simulation runs the turns itself.
 
+mod space;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -30,6 +32,7 @@ pub(super) struct Committer {
     pub replaced: Vec<(Arc<InUse>, Database)>,
     /// See [`SLOW_COMMIT`].
     pub was_slow: bool,
+    pub exhausted: Option<space::Exhausted>,
 }
 
 enum Work {
@@ -109,8 +112,7 @@ impl Committer {
             Work::CleanUp => {
                 self.shared.pending.prune();
                 self.close_replaced();
-                self.look_for_space();
-                Ok(())
+                self.look_for_space()
             }
             Work::Stop => return false,
         };
@@ -120,7 +122,7 @@ impl Committer {
     /// Sleeps until there is something to do.
     fn next(&self) -> Work {
         let mut control = self.shared.control.lock();
-        let wants_space = control.role == Role::Current && (self.shared.is_full() || self.room_beyond_reserve() > 0);
+        let wants_space = control.role == Role::Current && self.wants_space();
         let space_due = wants_space.then(|| Instant::now() + SPACE_RETRY);
         loop {
             let due = self.commit_due(&control);
@@ -255,8 +257,7 @@ impl Committer {
         });
         drop(batch);
         self.close_replaced();
-        self.look_for_space();
-        Ok(())
+        self.look_for_space()
     }
 
     /// Finishes the copy and replaces the file by it. A copy that can't be finished is dropped, and the current file
@@ -293,6 +294,7 @@ impl Committer {
     fn replace_file(&mut self, copy: DefragmentCopy, metadata: CommitMetadata) -> Result<(), Error> {
         let DefragmentCopy { db, disk, .. } = copy;
         self.metadata = metadata;
+        self.exhausted = None;
         let before = std::mem::replace(&mut self.db, db);
         let in_use = std::mem::replace(&mut self.in_use, Arc::new(InUse));
         self.replaced.push((in_use, before));
@@ -330,29 +332,6 @@ impl Committer {
         self.shared.pending.track(self.metadata.bound, &view);
         self.shared.current.store(Some(view));
         Ok(())
-    }
-
-    fn look_for_space(&self) {
-        // A copy only borrows its room: it ends as soon as a write needs the reserve.
-        if self.shared.control.lock().touched.is_some() {
-            return;
-        }
-        if self.shared.is_full() {
-            self.shared.disk.load().replenish();
-        }
-        self.shared.measure_volume();
-        let lacks_room = self.shared.volume().room() < self.room_beyond_reserve();
-        self.shared.lacks_room.store(lacks_room, Ordering::Relaxed);
-    }
-
-    /// The free space that deletes and the queued changes need. A quarter of the reserve is theirs, and the rest is for
-    /// writes under way and for compactions. A store without a reserve keeps no room.
-    fn room_beyond_reserve(&self) -> u64 {
-        let needed = self.shared.room_bytes.load(Ordering::Relaxed) + self.shared.queued.load(Ordering::Relaxed);
-        match self.options.reserve_bytes {
-            0 => 0,
-            reserve => needed.saturating_sub(reserve / 4),
-        }
     }
 
     fn fail(&self, error: &Error) {

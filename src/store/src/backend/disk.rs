@@ -17,10 +17,12 @@
 mod bulk_writer;
 mod checksummed;
 mod file;
+mod free_pages;
 mod layout;
 pub(super) mod trees;
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -62,6 +64,11 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     }
     /// Replaces a range by zeros. Its blocks may be given back to the disk.
     fn clear(&self, offset: u64, len: u64) -> io::Result<()>;
+    /// Gives the blocks of a range back to the volume, if that is possible. Its bytes are undefined afterwards, and the length
+    /// of the array stays. Returns false if it has given nothing back.
+    fn trim(&self, _range: Range<u64>) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Once this returns `Ok`, every earlier write and change of length survives power loss.
     fn sync(&self) -> io::Result<()>;
     /// Bytes that the array occupies on the disk.
@@ -158,6 +165,7 @@ pub(super) struct WaitingDisk {
     disk: Arc<dyn Disk>,
     space: Arc<Space>,
     pub damage: Arc<KnownDamage>,
+    settled: Arc<free_pages::Settled>,
     reserve_bytes: u64,
 }
 
@@ -171,6 +179,7 @@ impl WaitingDisk {
             disk,
             space,
             damage: Arc::default(),
+            settled: Arc::default(),
             reserve_bytes,
         }
     }

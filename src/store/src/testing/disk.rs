@@ -327,6 +327,15 @@ impl Disk for MemDisk {
         Ok(())
     }
 
+    fn trim(&self, range: std::ops::Range<u64>) -> io::Result<bool> {
+        let before = self.allocated()?;
+        let len = range.end.min(self.size()?).saturating_sub(range.start);
+        if len > 0 {
+            self.clear(range.start, len)?;
+        }
+        Ok(self.allocated()? < before)
+    }
+
     fn sync(&self) -> io::Result<()> {
         let mut state = self.powered()?;
         if state.fail_sync.is_some_and(|good| state.syncs >= good) {

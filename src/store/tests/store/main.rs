@@ -23,4 +23,5 @@ mod scrub;
 mod snapshot;
 mod snapshot_crash;
 mod stepped;
+mod trim;
 mod txn;

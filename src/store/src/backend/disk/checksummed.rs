@@ -25,6 +25,7 @@
 //! a CRC of its own, so only the corrupt ones are lost, and a compaction can remove them.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
@@ -277,7 +278,9 @@ impl Checksummed {
         sector[..data.len()].copy_from_slice(data);
         let crc = crc32c::crc32c(&sector[..HEADER_MAX]);
         sector[HEADER_MAX..].copy_from_slice(&crc.to_le_bytes());
-        self.disk.write(page_at(0), &sector)
+        self.disk.write(page_at(0), &sector)?;
+        self.disk.settled.wrote_header(&sector);
+        Ok(())
     }
 }
 
@@ -328,6 +331,7 @@ impl redb::StorageBackend for Checksummed {
         if offset == 0 && data.len() <= HEADER_MAX {
             return Ok(self.write_header(data)?);
         }
+        self.disk.settled.writes_page();
         for (page, run) in runs(offset, data.len())? {
             let bytes = &data[run];
             // redb gives a long row 2, 4, 8 … pages. The pages that the row does not fill stay a hole in the file.
@@ -422,7 +426,7 @@ fn check_head(head: &[u8; 24]) -> Result<Format, Error> {
 }
 
 /// Splits a read or write at group boundaries. Each part comes with its first page and its byte range in the buffer.
-fn runs(offset: u64, len: usize) -> io::Result<impl Iterator<Item = (u64, std::ops::Range<usize>)>> {
+fn runs(offset: u64, len: usize) -> io::Result<impl Iterator<Item = (u64, Range<usize>)>> {
     if !offset.is_multiple_of(PAGE) || !(len as u64).is_multiple_of(PAGE) {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -438,6 +442,15 @@ fn runs(offset: u64, len: usize) -> io::Result<impl Iterator<Item = (u64, std::o
         done += run;
         (run > 0).then_some((page, at..at + run as usize))
     }))
+}
+
+/// Where the file has these pages of redb. The checksums lie between the ranges.
+pub(super) fn file_ranges(pages: Range<u64>) -> impl DoubleEndedIterator<Item = Range<u64>> {
+    (pages.start / GROUP..pages.end.div_ceil(GROUP)).map(move |group| {
+        let first = pages.start.max(group * GROUP);
+        let end = pages.end.min((group + 1) * GROUP);
+        page_at(first)..page_at(first) + (end - first) * PAGE
+    })
 }
 
 /// The length without trailing pages that hold only zeros. Most writes are of one page, and are not searched.

@@ -2,6 +2,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -323,6 +324,13 @@ impl Disk for FileDisk {
             self.file.set_len(end)?;
         }
         quorate_os::fs::zero_range(&self.file, offset, len)
+    }
+
+    fn trim(&self, range: Range<u64>) -> io::Result<bool> {
+        let Some(first) = quorate_os::fs::next_data(&self.file, range.start).filter(|first| *first < range.end) else {
+            return Ok(false);
+        };
+        quorate_os::fs::punch_hole(&self.file, first, range.end - first).map(|()| true)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -23,6 +23,8 @@ const SLOTS: [usize; 2] = [64, 192];
 /// In a slot: the flag that a tree of tables exists, and its root.
 const OWN_TABLES: (usize, usize) = (1, 8);
 const REDB_TABLES: (usize, usize) = (2, 40);
+/// In a slot: the id of its commit.
+const COMMIT_ID: usize = 104;
 /// In the definition of a table: the same, and the flag that its keys have one length, and that length.
 const TABLE_ROOT: (usize, usize) = (9, 10);
 const KEY_LEN: (usize, usize) = (42, 43);
@@ -61,6 +63,9 @@ pub(in crate::backend) struct Trees<'d> {
     header: [u8; HEADER_MAX],
 }
 
+/// A key and its value.
+type Row = (Vec<u8>, Vec<u8>);
+
 /// A node, and a key that none of its rows exceeds.
 type Child<'a> = (Node, Option<&'a [u8]>);
 
@@ -88,6 +93,23 @@ impl<'d> Trees<'d> {
     /// No read transaction protects their pages, so a finding counts only while this commit [is current](Self::is_current).
     pub fn redb_tables(&self) -> io::Result<Vec<Table>> {
         self.tables_at(REDB_TABLES)
+    }
+
+    /// The keys and values of one of redb's tables, in order. No commit may run meanwhile.
+    pub fn redb_rows(&self, name: &[u8]) -> io::Result<Vec<Row>> {
+        let table = self.redb_tables()?.into_iter().find(|table| table.name == name);
+        table.map_or(Ok(Vec::new()), |table| self.rows(table.root, table.key_len))
+    }
+
+    pub fn commit_id(&self) -> u64 {
+        u64::from_le_bytes(std::array::from_fn(|nth| self.slot()[COMMIT_ID + nth]))
+    }
+
+    /// Where the pages of a region begin.
+    pub fn region_offset(&self, region: u64) -> Option<u64> {
+        let header_pages = u32_at(&self.header, REGION_HEADER_PAGES)? as u64;
+        let region_pages = header_pages + u32_at(&self.header, REGION_DATA_PAGES)? as u64;
+        Some((1 + region * region_pages + header_pages) * PAGE)
     }
 
     /// Checks the nodes of a table in the order of their keys. Breaks when the walk has no bytes left.
@@ -155,23 +177,38 @@ impl<'d> Trees<'d> {
         Ok(next.is_some() && sibling.map_or(Ok(true), is_leaf)?)
     }
 
+    fn slot(&self) -> &[u8] {
+        &self.header[SLOTS[commit_slot(&self.header)]..]
+    }
+
     fn tables_at(&self, root: (usize, usize)) -> io::Result<Vec<Table>> {
-        let slot = &self.header[SLOTS[usize::from(self.header[FLAGS] & 1)]..];
-        let mut tables = Vec::new();
-        let mut nodes = Vec::from_iter(self.root(slot, root)?);
+        let table = |(name, definition): Row| {
+            let has_key_len = definition.get(KEY_LEN.0).is_some_and(|flag| *flag != 0);
+            Ok(Table {
+                name,
+                root: self.root(&definition, TABLE_ROOT)?,
+                key_len: u32_at(&definition, KEY_LEN.1).filter(|_| has_key_len),
+            })
+        };
+        let definitions = self.rows(self.root(self.slot(), root)?, None)?;
+        definitions.into_iter().map(table).collect()
+    }
+
+    fn rows(&self, root: Option<Node>, key_len: Option<usize>) -> io::Result<Vec<Row>> {
+        let mut rows = Vec::new();
+        let mut nodes = Vec::from_iter(root);
         while let Some(node) = nodes.pop() {
             let bytes = self.checked(node)?;
-            nodes.extend(self.children(&bytes, None)?.into_iter().rev().map(|(child, _)| child));
-            for (name, definition) in leaf_rows(&bytes, None).unwrap_or_default() {
-                let has_key_len = definition.get(KEY_LEN.0).is_some_and(|flag| *flag != 0);
-                tables.push(Table {
-                    name: name.to_vec(),
-                    root: self.root(definition, TABLE_ROOT)?,
-                    key_len: u32_at(definition, KEY_LEN.1).filter(|_| has_key_len),
-                });
-            }
+            nodes.extend(
+                self.children(&bytes, key_len)?
+                    .into_iter()
+                    .rev()
+                    .map(|(child, _)| child),
+            );
+            let found = leaf_rows(&bytes, key_len).unwrap_or_default();
+            rows.extend(found.into_iter().map(|(key, value)| (key.to_vec(), value.to_vec())));
         }
-        Ok(tables)
+        Ok(rows)
     }
 
     fn root(&self, bytes: &[u8], (flag, number): (usize, usize)) -> io::Result<Option<Node>> {
@@ -201,12 +238,9 @@ impl<'d> Trees<'d> {
         const BITS_20: u64 = 0xf_ffff;
         let number = u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?);
         let order = number >> 59;
-        let header_pages = u32_at(&self.header, REGION_HEADER_PAGES)? as u64;
-        let region_pages = header_pages + u32_at(&self.header, REGION_DATA_PAGES)? as u64;
         let index = number & (BITS_20 >> order);
-        let page = 1 + (number >> 20 & BITS_20) * region_pages + header_pages + (index << order);
         Some(Node {
-            offset: page * PAGE,
+            offset: self.region_offset(number >> 20 & BITS_20)? + (index << order) * PAGE,
             len: usize::try_from(PAGE << order).ok()?,
         })
     }
@@ -228,6 +262,11 @@ impl<'d> Trees<'d> {
     }
 }
 
+/// Which slot of a header has the last commit. Each commit changes that.
+pub(super) fn commit_slot(header: &[u8]) -> usize {
+    usize::from(header[FLAGS] & 1)
+}
+
 /// The keys and values of a leaf whose values differ in length. `None` for any other bytes.
 fn leaf_rows(bytes: &[u8], key_len: Option<usize>) -> Option<Vec<(&[u8], &[u8])>> {
     if bytes[0] != LEAF {
@@ -241,7 +280,7 @@ fn leaf_rows(bytes: &[u8], key_len: Option<usize>) -> Option<Vec<(&[u8], &[u8])>
 }
 
 /// Cuts `count` neighbours from `start` on, and returns where they end. Without a `len`, their ends are listed at `ends`.
-fn slices(
+pub(super) fn slices(
     bytes: &[u8],
     count: usize,
     mut start: usize,
@@ -261,10 +300,10 @@ fn count_of(node: &[u8]) -> usize {
     u16::from_le_bytes([node[2], node[3]]).into()
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
+pub(super) fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
     usize::try_from(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?)).ok()
 }
 
-fn malformed() -> io::Error {
+pub(super) fn malformed() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a page of the file is malformed")
 }

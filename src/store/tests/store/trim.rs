@@ -1,0 +1,136 @@
+//! On a short volume, the file gives its free pages back, and nothing else.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use quorate_store::backend::disk::Disk;
+use quorate_store::backend::{Backend, Change, Options, RowId};
+use quorate_store::testing::{ALL_CASES, MemDisk, Replay, Rng};
+
+use crate::kit::backend_model::{State, Writer, open, options};
+use crate::kit::backend_run::{at, row, wait_for};
+
+const MIB: u64 = 1 << 20;
+const RESERVE: u64 = 4 * MIB;
+
+/// A file with 12 MiB of values, and what it should hold.
+struct Filled {
+    disk: MemDisk,
+    backend: Backend,
+    state: State,
+    index: u64,
+}
+
+impl Filled {
+    const ROWS: Range<i64> = 2..98;
+
+    fn new() -> Self {
+        let disk = MemDisk::default();
+        let options = Options {
+            reserve_bytes: RESERVE,
+            ..options()
+        };
+        let mut filled = Self {
+            backend: Backend::open_disk(Arc::new(disk.clone()), options).unwrap().0,
+            disk,
+            state: State::default(),
+            index: 0,
+        };
+        let rows = Self::ROWS.map(|main| row(main, &Rng(main as u64).bytes(128 << 10)));
+        filled.commit(Change {
+            rows: rows.collect(),
+            ..Change::default()
+        });
+        filled
+    }
+
+    fn commit(&mut self, mut change: Change) {
+        self.index += 1;
+        change.applied = at(self.index);
+        change.revision = Self::ROWS.end - 1;
+        self.state.apply(&change);
+        self.backend.push(change).unwrap();
+        self.backend.flush().unwrap();
+    }
+
+    /// Removes three of four rows, so that the free pages lie all over the file.
+    fn remove_most(&mut self) {
+        let removed = Self::ROWS.filter(|main| main % 4 != 1);
+        self.commit(Change {
+            removed: removed.map(|main| RowId { main, sub: 0 }).collect(),
+            ..Change::default()
+        });
+    }
+
+    /// Another program takes all the free space.
+    fn fill_volume(&mut self) -> u64 {
+        let used = self.disk.used();
+        self.disk.set_capacity(used);
+        self.commit(Change::default());
+        used
+    }
+}
+
+#[test]
+fn a_full_volume_gets_the_free_pages_back_when_their_reader_ends() {
+    let mut file = Filled::new();
+    let (before, reader) = (file.state.clone(), file.backend.view().unwrap());
+    file.remove_most();
+    let capacity = file.fill_volume();
+    // The committer trims before it takes the next change.
+    file.commit(Change::default());
+    before.compare(&reader).unwrap();
+    drop(reader);
+    // No commit follows, as on a member that refuses writes.
+    wait_for("free space", || {
+        !file.backend.is_full() && file.disk.used() + MIB <= capacity
+    });
+    file.state.compare(&file.backend.view().unwrap()).unwrap();
+}
+
+#[test]
+fn a_power_loss_during_a_trim_loses_nothing() {
+    let mut file = Filled::new();
+    file.remove_most();
+    let mut replay = Replay::new(file.disk.start_trace());
+    let capacity = file.fill_volume();
+    wait_for("free space", || file.disk.used() + MIB <= capacity);
+    file.backend.close().unwrap();
+    let mut rng = Rng(1);
+    for (cut, op) in file.disk.trace().iter().enumerate() {
+        replay.step(op);
+        let survives = ALL_CASES[cut % ALL_CASES.len()];
+        let (backend, _) = open(&MemDisk::with_image(replay.power_loss(survives, &mut rng))).unwrap();
+        let compared = file.state.compare(&backend.view().unwrap());
+        compared.unwrap_or_else(|error| panic!("cut after {cut} ({survives:?}): {error}"));
+    }
+}
+
+/// The volume is full before each commit, so the store trims whenever it can.
+#[test]
+fn trims_between_random_commits_spare_all_readers() {
+    for seed in 0..3 {
+        let mut file = Filled::new();
+        file.remove_most();
+        let mut writer = Writer::resume(seed, file.state.clone(), file.index);
+        let mut readers = Vec::new();
+        let before = file.disk.used();
+        for _ in 0..40 {
+            file.disk.set_capacity(file.disk.allocated().unwrap() + RESERVE);
+            file.backend.push(writer.change()).unwrap();
+            file.backend.flush().unwrap();
+            readers.push((writer.state.clone(), file.backend.view().unwrap()));
+            readers.retain(|_| writer.rng.below(2) == 0);
+        }
+        for (state, reader) in readers {
+            let mut kept = state.rows.values().filter(|row| !row.tombstone);
+            assert!(kept.all(|row| reader.value(row.id).unwrap() == row.value), "{seed}");
+        }
+        assert!(file.disk.used() + 4 * MIB < before, "{seed}: little was trimmed");
+        file.backend.close().unwrap();
+        writer
+            .state
+            .compare(&open(&file.disk).unwrap().0.view().unwrap())
+            .unwrap();
+    }
+}
