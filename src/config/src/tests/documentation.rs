@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::flags::{Section, TABLE};
+use crate::flags::{Section, Support, TABLE};
 use crate::usage;
 
 const MARK: &str =
@@ -20,7 +20,7 @@ fn tables() -> String {
         );
         for flag in TABLE
             .iter()
-            .filter(|flag| flag.section == section && !flag.help.is_empty())
+            .filter(|flag| flag.section == section && flag.support == Support::Full && !flag.help.is_empty())
         {
             let default = match flag.default {
                 "" => String::new(),
@@ -33,6 +33,16 @@ fn tables() -> String {
                 cell(&usage::meaning(flag))
             );
         }
+    }
+    text.push_str("\n## Appendix: flags without effect\n\nA member accepts these flags of etcd, and ignores them.\n");
+    text.push_str("\n| flag | reason |\n|---|---|\n");
+    for flag in TABLE.iter().filter(|flag| !flag.help.is_empty()) {
+        let reason = match flag.support {
+            Support::Full => continue,
+            Support::Dropped => "etcd ignores it too",
+            Support::Idle(reason) => reason,
+        };
+        let _ = writeln!(text, "| `--{}` | {} |", flag.name, cell(reason));
     }
     text
 }
