@@ -20,7 +20,7 @@
 //! - [`lifecycle`]: identity, file modes, signals, restarts; [`handover`]: one process replaces another on the same
 //!   data;
 //! - [`flags`]: effects of flags, and errors for invalid ones; [`manifests`]: settings from public manifests and
-//!   guides;
+//!   guides; [`validate`]: their check before a start;
 //! - [`data_dir`]: data directories that can't be used; [`older`]: those of earlier versions; [`volumes`]: those on
 //!   volumes that belong to root;
 //! - [`crash`]: kill -9 under load; [`faults`]: a full disk, a blocked log output; [`pauses`]: SIGSTOP;
@@ -113,5 +113,6 @@ mod upgrade;
 mod users;
 mod v2;
 mod v2_root;
+mod validate;
 mod volumes;
 mod watch;

@@ -113,6 +113,22 @@ impl Drop for Image<'_> {
     }
 }
 
+/// A directory that is mounted onto itself, and fixes the owner or the mode of its files. It is unmounted on drop.
+pub struct Bindfs<'a>(&'a Path);
+
+impl<'a> Bindfs<'a> {
+    pub fn mount(at: &'a Path, flags: &[&str]) -> Self {
+        assert_mounted(&Command::new("bindfs").args(flags).args([at, at]).output().unwrap());
+        Self(at)
+    }
+}
+
+impl Drop for Bindfs<'_> {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(self.0).status();
+    }
+}
+
 /// A command prefix that runs a program in a mount namespace in which `dir` is read-only.
 pub fn read_only(dir: &Path) -> Vec<OsString> {
     let script = r#"mount --bind "$1" "$1" && mount -o remount,bind,ro "$1" && shift && exec "$@""#;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorate_kit::{Config, Node, requires};
 
+use crate::mounts::Bindfs;
 use crate::support::{TestDir, binary};
 
 const SERVER: u32 = 1001;
@@ -138,5 +139,29 @@ fn what_a_neighbour_put_into_a_volume_is_refused() {
             "{printed:?} is missing in: {}",
             node.log()
         );
+    }
+}
+
+/// As an SMB share without `uid=`, NFS with `all_squash`, and a share that refuses `chmod`.
+#[test]
+fn a_member_serves_from_a_volume_that_fixes_owner_or_mode() {
+    requires!(Mounts, program("bindfs"));
+    if !Path::new("/dev/fuse").exists() {
+        return quorate_kit::tools::skip("this kernel has no FUSE");
+    }
+    for (owner, chmod) in [
+        (0, "--chmod-ignore"),
+        (65534, "--chmod-ignore"),
+        (SERVER, "--chmod-deny"),
+    ] {
+        let place = TestDir::new();
+        let (config, volume) = on_volume(&place, 0, 0o777);
+        let _share = Bindfs::mount(&volume, &[&format!("--force-user={owner}"), "--perms=a+rwx", chmod]);
+        let mut node = Node::start(config);
+        let endpoint = format!("--endpoints={}", node.config.client_url());
+        crate::quoratectl::ok(&[&endpoint, "put", "key", "kept"]);
+        node.terminate();
+        node.restart();
+        assert!(crate::quoratectl::ok(&[&endpoint, "get", "key"]).contains("kept"));
     }
 }

@@ -29,6 +29,9 @@ Usage:
     Check the switch from the etcd with this process id, or the way back from this
     member of Quorate, while it serves. Without a PID, it takes only the given settings.
 
+  quorate validate [flags]
+    Check the settings and the files that they name, without starting a member.
+
   quorate --version
   quorate --help
 "

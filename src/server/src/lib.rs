@@ -3,7 +3,8 @@
 //!
 //! * `entrypoint` — starts the program that the command of a container names;
 //! * `run` — start and stop, in order;
-//! * `rehearsal` — `quorate rehearse`, which checks a switch from etcd or the way back beside the running member;
+//! * `rehearsal` — `quorate rehearse`, which checks a switch from etcd or the way back beside the running member, and
+//!   `quorate validate`;
 //! * `member` — the state that request handlers share; `request_limits` — their settings;
 //! * `readers` — the threads that read uncached values for request handlers;
 //! * `access` — authentication and authorization;

@@ -52,6 +52,7 @@ mod systemd;
 mod watch_hub;
 
 use crate::integrity::quarantine;
+use crate::rehearsal::Command;
 use anyhow::Context;
 use failure::Failure;
 use pending_open::Opening;
@@ -72,8 +73,8 @@ use tracing::{info, warn};
 
 /// Runs the process. A failure before the node serves is reported with etcd's texts and exit codes.
 pub fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|word| word == "rehearse") {
-        return crate::rehearsal::main();
+    if let Some(check) = std::env::args_os().nth(1).and_then(|word| Command::named(&word)) {
+        return check.main();
     }
     let Loaded { config, notices } = match config::load(std::env::args_os(), std::env::vars_os()) {
         Ok(loaded) => loaded,

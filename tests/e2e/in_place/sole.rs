@@ -187,10 +187,29 @@ fn killed_at_rename(nth: usize) -> Vec<OsString> {
 #[test]
 fn a_kill_at_each_step_leaves_the_data_with_one_program() {
     requires!(Etcd34, Etcd37, program("strace"));
-    let etcd = Binary::oracle();
     let dir = TestDir::new();
     let wal_dir = format!("--wal-dir={}", dir.path().join("log").display());
-    let mut node = start_etcd(&etcd, &dir, &[&wal_dir]);
+    kill_at_each_step(start_etcd(&Binary::oracle(), &dir, &[&wal_dir]), &[&wal_dir]);
+}
+
+#[test]
+fn a_kill_at_each_step_leaves_a_linked_log_on_its_disk() {
+    requires!(Etcd34, Etcd37, program("strace"));
+    let dir = TestDir::new();
+    let mut node = start_etcd(&Binary::oracle(), &dir, &[]);
+    node.terminate();
+    let (link, disk) = (node.config.data_dir().join("member/wal"), dir.path().join("disk"));
+    std::fs::rename(&link, &disk).unwrap();
+    std::os::unix::fs::symlink("../../disk", &link).unwrap();
+    node.restart();
+    kill_at_each_step(node, &[]);
+    assert_eq!(link.canonicalize().unwrap(), disk.canonicalize().unwrap());
+    assert!(disk.join("wal.quorate/0000000000000001.wal").exists());
+}
+
+/// Switches a running etcd and takes it back, again and again. Each round kills both conversions one rename later.
+fn kill_at_each_step(mut node: Node, log_flags: &[&str]) {
+    let etcd = Binary::oracle();
     let data_dir = node.config.data_dir();
     let is_etcds = || data_dir.join("member/snap/db").is_file() && !data_dir.join("proxy").exists();
     let mut interrupted_swaps = [0, 0];
@@ -224,9 +243,14 @@ fn a_kill_at_each_step_leaves_the_data_with_one_program() {
         let wrapper = killed_at_rename(nth);
         let mut back = Command::new(&wrapper[0]);
         back.args(&wrapper[1..]).arg(binary().path.with_file_name("quoratectl"));
-        back.args(["to-etcd", &wal_dir, "--data-dir"]).arg(&data_dir);
+        back.arg("to-etcd").args(log_flags).arg("--data-dir").arg(&data_dir);
         is_past_the_end[1] = back.output().unwrap().status.success();
-        interrupted_swaps[1] += usize::from(data_dir.join("proxy").exists());
+        if data_dir.join("proxy").exists() {
+            interrupted_swaps[1] += 1;
+            let data_flag = format!("--data-dir={}", data_dir.display());
+            quoratectl::fails(&[&["to-etcd", "--dry-run", &data_flag], log_flags].concat());
+            assert!(data_dir.join("proxy").exists(), "a dry run has finished the swap");
+        }
         if !is_past_the_end[1] {
             assert_etcd_fails(&mut node, &etcd);
             revert(&node);
@@ -255,29 +279,6 @@ fn a_mount_point_inside_the_member_is_refused() {
     launch_as(&mut node, &binary());
     assert_eq!(node.wait_exit(LIMIT).code(), Some(1));
     assert!(node.log().contains("member/wal is a mount point"), "{}", node.tail());
-}
-
-#[test]
-fn a_log_behind_a_link_does_not_leave_its_disk() {
-    requires!(Etcd34);
-    let dir = TestDir::new();
-    let mut node = start_etcd(&Binary::etcd34(), &dir, &[]);
-    node.terminate();
-    let (link, disk) = (node.config.data_dir().join("member/wal"), dir.path().join("disk"));
-    std::fs::rename(&link, &disk).unwrap();
-    std::os::unix::fs::symlink(&disk, &link).unwrap();
-    launch_as(&mut node, &binary());
-    assert_eq!(node.wait_exit(LIMIT).code(), Some(1));
-    assert!(
-        node.log().contains("name the link's target with --wal-dir"),
-        "{}",
-        node.tail()
-    );
-
-    node.config.extra.push(format!("--wal-dir={}", disk.display()));
-    launch_as(&mut node, &binary());
-    node.wait_ready();
-    assert!(disk.join("0000000000000001.wal").exists());
 }
 
 #[test]

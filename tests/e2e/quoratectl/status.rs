@@ -37,6 +37,14 @@ fn the_status_tells_what_needs_attention() {
 }
 
 #[test]
+fn the_status_shows_the_share_of_the_quota() {
+    let dir = TestDir::new();
+    let node = Node::start(Config::new(binary(), dir.path()));
+    let printed = ok(&["status", &format!("--endpoints={}", node.config.client_url())]);
+    assert!(printed.contains("QUOTA") && printed.contains(" 0% "), "{printed}");
+}
+
+#[test]
 fn the_status_passes_only_for_one_cluster() {
     // The IDs of a member and its cluster are derived from this URL.
     let port = quorate_kit::ports::free();

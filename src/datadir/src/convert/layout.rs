@@ -1,19 +1,36 @@
 //! Where a member's directories really are, because a swap renames `member/` with all that is in it.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
 use crate::dir::Paths;
 
-/// The same paths, in which a log inside `member/` begins with that path, however `--wal-dir` spells it.
+/// The same paths, in which a log inside `member/` begins with that path, however `--wal-dir` spells it. A log behind a
+/// [link](log_link) is like one in a `--wal-dir`.
 pub fn normalized(paths: &Paths) -> Paths {
+    if log_link(paths).is_some() {
+        return Paths::new(&paths.root, Some(&resolved(&paths.wal)));
+    }
     match resolved(&paths.wal).strip_prefix(resolved(&paths.member)) {
         Ok(inside) if !paths.wal.starts_with(&paths.member) => {
             Paths::new(&paths.root, Some(&paths.member.join(inside)))
         }
         _ => paths.clone(),
     }
+}
+
+/// The name in `member/` of a link that keeps the log on another disk.
+pub fn log_link(paths: &Paths) -> Option<OsString> {
+    let member = resolved(&paths.member);
+    let is_in_member = paths.wal.parent().is_some_and(|parent| resolved(parent) == member);
+    let leads_out = paths.wal.is_symlink() && !resolved(&paths.wal).starts_with(&member);
+    paths
+        .wal
+        .file_name()
+        .filter(|_| is_in_member && leads_out)
+        .map(Into::into)
 }
 
 /// Resolves the part that exists, because `member/` is missing in the middle of a swap.
@@ -36,10 +53,5 @@ pub fn refuse_mounts(paths: &Paths) -> Result<()> {
             dir.display()
         );
     }
-    ensure!(
-        !(paths.wal.starts_with(&paths.member) && paths.wal.is_symlink()),
-        "{} is a link, so the new log would leave its disk: name the link's target with --wal-dir",
-        paths.wal.display()
-    );
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! named `proxy`: etcd then takes the directory for that of a v2 proxy, and starts no member. That file is also the
 //! record that the swap is decided, and whoever finds it finishes the swap.
 
+use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -50,6 +51,8 @@ impl Direction {
 /// The exclusive permission to stage and swap in a data directory. Dropping it discards an undecided swap.
 pub struct Swap {
     paths: Paths,
+    /// See [`layout::log_link`].
+    log_link: Option<OsString>,
     staging: PathBuf,
     /// Of the directory itself, because a lock file would be a change.
     _lock: File,
@@ -68,11 +71,13 @@ impl Swap {
             // NFS locks no directory. The locks of the files still keep a running member's data safe.
             Ok(()) | Err(TryLockError::Error(_)) => {}
         }
+        let log_link = layout::log_link(paths);
         let paths = layout::normalized(paths);
         layout::refuse_mounts(&paths)?;
         Ok(Self {
             staging: paths.root.join(STAGING),
             paths,
+            log_link,
             _lock: lock,
         })
     }
@@ -94,10 +99,7 @@ impl Swap {
     }
 
     pub fn discard_staged(&self) -> Result<()> {
-        match fs::remove_dir_all(&self.staging) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.with_context(|| format!("remove {}", self.staging.display())),
-        }
+        remove_all(&self.staging)
     }
 
     /// The staged member is complete and synced. Returns the new path of the old one.
@@ -151,8 +153,11 @@ impl Swap {
         };
         let staged = self.staging.join("member");
         if staged.exists() {
-            if !self.paths.wal.starts_with(&self.paths.member) {
+            let link = self.log_link.as_ref().map(|name| staged.join(name));
+            // Once the link exists, the staged log is the real one, which must not be moved onto itself.
+            if !self.paths.wal.starts_with(&self.paths.member) && !link.as_deref().is_some_and(Path::is_symlink) {
                 self.swap_separate_log(direction, suffix, &staged)?;
+                link.map_or(Ok(()), |link| self.link_log(&staged, &link))?;
             }
             if self.paths.member.symlink_metadata().is_ok() {
                 rename(&self.paths.member, &self.kept_member(suffix))?;
@@ -188,6 +193,13 @@ impl Swap {
         Ok(())
     }
 
+    fn link_log(&self, staged: &Path, link: &Path) -> Result<()> {
+        remove_all(&staged.join("wal"))?;
+        let linked = std::os::unix::fs::symlink(&self.paths.wal, link);
+        linked.with_context(|| format!("create the link {}", link.display()))?;
+        sync_dir(staged)
+    }
+
     pub fn kept_member(&self, suffix: &str) -> PathBuf {
         self.paths.root.join(format!("member{suffix}"))
     }
@@ -197,6 +209,13 @@ impl Swap {
             Ok(inside) => self.kept_member(suffix).join(inside),
             Err(_) => self.paths.wal.join(format!("wal{suffix}")),
         }
+    }
+}
+
+fn remove_all(directory: &Path) -> Result<()> {
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("remove {}", directory.display())),
     }
 }
 

@@ -66,6 +66,11 @@ pub fn to_etcd(location: &Location, alone: bool, is_dry_run: bool) -> Result<Opt
     let root = &location.data_dir;
     let wal_dir = location.wal_dir.as_deref();
     let swap = Swap::lock(&Paths::new(root, wal_dir))?;
+    ensure!(
+        !(is_dry_run && Swap::is_unfinished(&Paths::new(root, wal_dir))),
+        "an exchange of the files in {} was interrupted, and a dry run can't finish it: repeat the command that began it",
+        root.display()
+    );
     if let Some((Direction::ToEtcd, kept)) = swap.finish()? {
         return Ok(Some(Reverted {
             kept: Some(kept),

@@ -47,16 +47,18 @@ impl Report {
         self.next = Some(text);
     }
 
-    pub fn finish(self) -> ExitCode {
+    pub fn finish(self, noun: &str, verb: &str) -> ExitCode {
         match self.obstacles {
             0 => {
                 let next = self.next.map(|next| format!(" {next}")).unwrap_or_default();
-                print(format_args!("The rehearsal has passed.{next}"));
+                print(format_args!("The {noun} has passed.{next}"));
                 return ExitCode::SUCCESS;
             }
-            1 => print("The rehearsal has failed with 1 obstacle. Remove it, and rehearse again."),
+            1 => print(format_args!(
+                "The {noun} has failed with 1 obstacle. Remove it, and {verb} again."
+            )),
             count => print(format_args!(
-                "The rehearsal has failed with {count} obstacles. Remove them, and rehearse again."
+                "The {noun} has failed with {count} obstacles. Remove them, and {verb} again."
             )),
         }
         ExitCode::FAILURE

@@ -1,27 +1,19 @@
 //! Rehearses the switch of a running etcd member, with the functions that its start would call.
 
-use std::io;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use quorate_cluster::bootstrap::conversion;
-use quorate_cluster::peer::dial::Dialer;
-use quorate_config::{Config, tls};
+use quorate_config::Config;
 use quorate_datadir::convert::room::mib;
 use quorate_datadir::convert::{Trial, TrialResult};
-use quorate_runtime::logging::Output;
 use quorate_runtime::memory_plan::Plan;
-use quorate_runtime::tls::ServerTls;
 use quorate_types::{ClusterId, MemberId};
-use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::report::Report;
 use super::subject::Subject;
-use super::{comparison, peers};
-use crate::access::authentication::Users;
-use crate::run::{descriptors, require_auth};
+use super::{comparison, peers, settings};
+use crate::run::require_auth;
 
 /// Starts, polls and an election, in election timeouts.
 const ELECTIONS_OF_OVERHEAD: u32 = 3;
@@ -30,7 +22,7 @@ const SLOW_LINK_BYTES_PER_SEC: u64 = 110 << 20;
 
 pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
     let config = &subject.config;
-    let network = check_settings(subject, report);
+    let network = settings::check(subject, report);
     let wal_dir = config.wal_dir.as_deref();
     let layout = Trial::layout_obstacles(&config.data_dir, wal_dir);
     layout
@@ -113,61 +105,6 @@ pub async fn rehearse(subject: &Subject, report: &mut Report) -> Result<()> {
         mib(result.way_back_bytes)
     ));
     Ok(())
-}
-
-/// Returns the dialer and the TLS of the peer ports, if both can be used.
-fn check_settings(subject: &Subject, report: &mut Report) -> Option<(Dialer, Option<Arc<ServerTls>>)> {
-    let config = &subject.config;
-    let remedy = |refusal| format!("{refusal}. Quorate does not start with this flag: remove it, or correct it");
-    let mut obstacles = Vec::from_iter(subject.refused_flags.iter().map(remedy));
-    obstacles.extend(subject.gaps());
-    if config.is_suspended {
-        obstacles.push("--suspend-start keeps the member from starting: remove it".to_owned());
-    }
-    let mut errors = Vec::new();
-    errors.extend(descriptors::check(subject.open_files_max).err());
-    errors.extend(Users::open(config).err());
-    let is_rotated = config.log.rotation.is_some();
-    let logs = config.log.outputs.iter().map(|output| (output, is_rotated));
-    let logs = logs.chain(config.audit.iter().map(|audit| (&audit.output, true)));
-    errors.extend(logs.filter_map(|(output, is_rotated)| check_log(output, is_rotated).err()));
-    match tls::client_listeners(config) {
-        Ok(clients) => {
-            errors.extend(tls::metrics_listeners(config, &clients).err());
-            let expired = clients.and_then(|clients| clients.check_validity().err());
-            // Clients keep their connections to etcd, but must open new ones after the switch. They can't verify a
-            // generated certificate anyway.
-            let expired = expired.filter(|_| !config.client_tls.is_self_signed());
-            obstacles.extend(expired.map(|error| format!("{error}: renew it, because clients will refuse it")));
-        }
-        Err(error) => errors.push(error),
-    }
-    let network = tls::peer_listeners(config).and_then(|listener| Ok((Dialer::new(config)?, listener)));
-    let network = network.map_err(|error| errors.push(error)).ok();
-    obstacles.extend(errors.iter().map(|error| format!("Quorate would not start: {error:#}")));
-    report.check(obstacles, "settings and certificates");
-    subject.warnings.iter().for_each(|warning| report.note(warning));
-    network
-}
-
-/// etcd keeps its file open, so it does not notice a new owner. Creates nothing.
-fn check_log(output: &Output, is_rotated: bool) -> Result<()> {
-    let Output::File(path) = output else {
-        return Ok(());
-    };
-    let path = Path::new(".").join(path);
-    let may_write = |path: &Path| accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from);
-    let result = if path.is_dir() {
-        Err(io::ErrorKind::IsADirectory.into())
-    } else if path.exists() {
-        may_write(&path)
-    } else {
-        // Only a rotated log gets its missing directories.
-        let mut directories = path.ancestors().skip(1);
-        let directory = directories.find(|directory| !is_rotated || directory.exists());
-        directory.map_or(Ok(()), may_write)
-    };
-    result.with_context(|| format!("open the log file {}", path.display()))
 }
 
 fn memory_quota(plan: &Plan) -> String {
