@@ -154,7 +154,9 @@ fn blame(facts: &Facts, evidence: &Evidence) -> Reason {
     let starved = starvation(evidence.stall, evidence.cpu_wait_percent, facts.took);
     // A member that is stopped for long sees slow syncs and a new leader, too.
     let was_stopped = evidence.stall >= facts.took / 2;
-    if was_stopped || starved >= facts.took / 2 && starved >= explained {
+    // The time of a sync is measured without the waits for a CPU, whereas `starved` is only an estimate.
+    let is_disk = matches!(reason, Reason::Sync(..)) && explained >= facts.took / 2;
+    if was_stopped || starved >= facts.took / 2 && starved >= explained && !is_disk {
         return Reason::Starved(evidence.roster.own, starved);
     }
     reason

@@ -111,6 +111,8 @@ fn a_sync_that_explains_more_outweighs_a_busy_machine() {
     evidence.sync_total = ms(840);
     evidence.sync_longest = ms(840);
     assert!(write(&[(Step::Sync, 850)], &evidence).starts_with("disk: "));
+    evidence.cpu_wait_percent = 95;
+    assert!(write(&[(Step::Sync, 850), (Step::Send, 400)], &evidence).starts_with("disk: "));
     evidence.stall = ms(800);
     assert!(write(&[(Step::Sync, 850)], &evidence).starts_with("cpu: "));
 }
