@@ -38,15 +38,11 @@ impl Volume {
         self.reserved + self.available.unwrap_or(0)
     }
 
-    /// How much of its free pages the file should give back, so that the reserve is whole and the log can add a segment.
-    pub fn bytes_to_trim(self) -> u64 {
+    /// Whether the file should give its free pages back, because the reserve is not whole, or the log could add no segment.
+    pub fn should_trim(self) -> bool {
         // The log's segments are larger on a larger volume.
         let segment = (self.file / 8).clamp(self.reserve / 4, self.reserve);
-        if self.available.is_none() || self.spare() >= self.reserve + segment {
-            return 0;
-        }
-        // Twice as much, so that the next commit is not short again.
-        self.reserve + 2 * segment - self.spare()
+        self.available.is_some() && self.spare() < self.reserve + segment
     }
 
     /// Whether the store may grow.
@@ -138,10 +134,10 @@ mod tests {
 
     #[test]
     fn a_short_volume_takes_free_pages_back() {
-        assert_eq!(volume(192, 64, 24, 64).bytes_to_trim(), 0);
-        assert_eq!(volume(192, 64, 1, 64).bytes_to_trim(), 47 * MIB);
-        assert_eq!(volume(192, 64, 2, 28).bytes_to_trim(), 82 * MIB);
-        assert_eq!(volume(8000, 4000, 63, 64).bytes_to_trim(), 65 * MIB);
+        assert!(!volume(192, 64, 24, 64).should_trim());
+        assert!(volume(192, 64, 1, 64).should_trim());
+        assert!(volume(192, 64, 30, 28).should_trim());
+        assert!(volume(8000, 4000, 63, 64).should_trim() && !volume(8000, 4000, 64, 64).should_trim());
     }
 
     #[test]

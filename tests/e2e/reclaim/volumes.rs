@@ -14,6 +14,12 @@ fn reserve_mib(node: &Node) -> u64 {
     std::fs::metadata(reserve).unwrap().len() >> 20
 }
 
+/// Whether the reserve is whole, and a segment of the log fits beside it.
+fn has_room(node: &Node) -> bool {
+    let volume = rustix::fs::statvfs(node.config.data_dir()).unwrap();
+    reserve_mib(node) == 64 && volume.f_bavail * volume.f_frsize >= 16 << 20
+}
+
 #[test]
 fn two_members_rewrite_more_than_their_small_volumes_hold() {
     requires!(Mounts);
@@ -43,13 +49,12 @@ async fn a_full_volume_takes_writes_again_after_a_delete_alone() {
     fill_up(&dir.path().join("ballast"));
     delete_all(&rpc, "live/").await;
     until_async("a write", LIMIT, async || put(&rpc, "after", "1").await.ok()).await;
-    until("the file to shrink", LIMIT, || {
-        let is_small = metric(&node, "etcd_mvcc_db_total_size_in_bytes") < 5e6;
-        (is_small && reserve_mib(&node) == 64).then_some(())
+    until("the volume to get its space back", LIMIT, || {
+        has_room(&node).then_some(())
     });
 }
 
-/// What stays is too large for a copy in the reserve, so only the free pages can take the writes.
+/// What stays is too large for a copy in the reserve, so the file must give its free pages back without one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_full_volume_takes_writes_again_after_a_partial_delete() {
     requires!(Mounts);
@@ -70,6 +75,9 @@ async fn a_small_full_volume_takes_writes_again_after_a_partial_delete() {
     .await;
     delete_all(&rpc, "gone/").await;
     until_async("a write", LIMIT, async || put(&rpc, "after", "1").await.ok()).await;
+    until("the volume to get its space back", LIMIT, || {
+        has_room(&node).then_some(())
+    });
 }
 
 /// Each removed row lies between rows that stay, so its removal rewrites two leaves.

@@ -14,6 +14,8 @@ const EMPTY_COMMITS_MAX: usize = 2;
 const EMPTY_COMMIT_BYTES: u64 = 1 << 20;
 /// Fewer new free pages are not worth another attempt.
 const TRIM_BYTES_MIN: u64 = 4 << 20;
+/// Commits wait for a trim, so a large file gives back only this much at a time. It covers the reserve and the log.
+const TRIM_BYTES_MAX: u64 = 256 << 20;
 
 /// The state after a trim that has not found enough. Another one helps only after rows were removed, or a reader has ended.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +45,7 @@ impl Committer {
 
     /// Whether [`Self::look_for_space`] must also run without commits.
     pub(super) fn wants_space(&self) -> bool {
-        self.shared.is_full() || self.room_beyond_reserve() > 0 || self.shared.volume().bytes_to_trim() > 0
+        self.shared.is_full() || self.room_beyond_reserve() > 0 || self.shared.volume().should_trim()
     }
 
     fn restore_reserve(&self) {
@@ -60,7 +62,7 @@ impl Committer {
             volume.free_pages() >= last.free_pages + TRIM_BYTES_MIN
                 || Arc::strong_count(&self.in_use) < last.held_commits
         });
-        has_changed && volume.bytes_to_trim() > 0 && volume.free_pages() >= TRIM_BYTES_MIN
+        has_changed && volume.should_trim() && volume.free_pages() >= TRIM_BYTES_MIN
     }
 
     /// Gives free pages back to the volume, so that the reserve and the log can have them.
@@ -71,11 +73,11 @@ impl Committer {
                 database::begin(&self.db)?.commit().during("free replaced pages")?;
             }
             // Nothing depends on the holes. If the disk is faulty, the next commit or the scrub reports that.
-            let _ = disk.trim(self.shared.volume().bytes_to_trim());
+            let _ = disk.trim(TRIM_BYTES_MAX);
             self.publish()?;
             self.restore_reserve();
             let volume = self.shared.volume();
-            if volume.bytes_to_trim() == 0 {
+            if !volume.should_trim() {
                 self.exhausted = None;
                 break;
             }
