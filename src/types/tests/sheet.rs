@@ -134,7 +134,7 @@ fn errors_have_etcds_codes_and_texts() {
         .iter()
         .map(|error| format!("{:?}: {}", error.code(), error.text()))
         .collect();
-    // The second list has the errors that only this node returns. docs/reference/compatibility.md says when.
+    // The second list has the errors that only this node returns.
     let all = [
         include_str!("sheet/errors.txt"),
         include_str!("sheet/errors_of_our_own.txt"),

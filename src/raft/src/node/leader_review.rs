@@ -64,6 +64,8 @@ impl Shared {
             if self.has_doubt(&facts, lateness) {
                 doubted_at = Some(Instant::now());
             }
+            // The last leader handed over because its links stalled. If this member's links stall as soon as it leads, the
+            // cause is the load of leading, and another handover would only move it. That holds until these stalls end.
             let is_takeover = follows_stalled_leader && elected.elapsed() < self.election_timeout * TAKEOVER_ELECTIONS;
             stalls_follow_leader = facts.keeps_stalling(own) && (stalls_follow_leader || is_takeover);
             facts.stalls_follow_leader = stalls_follow_leader;

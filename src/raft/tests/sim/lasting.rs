@@ -118,8 +118,11 @@ pub async fn run(world: &Arc<World>) -> Result<(), String> {
     check_progress(world, &faults).await.map(drop)
 }
 
-/// Injects the faults, and returns the members whose clients are served. They must include a connected majority, with the
-/// exceptions that docs/operate/clustering.md names under "Broken links".
+/// Injects the faults, and returns the members whose clients are served. They must include a connected majority, unless:
+///
+/// * only one member reaches all the majorities, and it cannot lead;
+/// * the leader can commit, but reaches the majority only through members whose store hangs;
+/// * the cluster has more than five members, and no single member reaches all the majorities.
 pub async fn check_progress(world: &Arc<World>, faults: &[Fault]) -> Result<BTreeSet<u64>, String> {
     let members = world.whole();
     let earlier_terms = world.env.leaders.lock().len();

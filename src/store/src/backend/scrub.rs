@@ -1,4 +1,9 @@
 //! Looks for corruption in the data that no client reads. A scrub works in slices, and pins nothing between them.
+//!
+//! For example, a slice reads the table `pieces` from its root, and has used up its MiB after the leaf that ends with row 4,100.
+//! It remembers the table's name and that key, but no page, because commits move the pages. The next slice starts at the root of
+//! the newest commit, and skips each subtree whose keys end at or before 4,100. A page that a commit writes behind that
+//! position waits for the next pass.
 
 use std::io;
 use std::ops::{Bound, ControlFlow};

@@ -88,7 +88,7 @@ impl<W: Web> UrlService<W> {
         }
     }
 
-    /// Sends a request, and takes the response of a service that is overloaded or has no leader for none.
+    /// Sends a request. If the service is overloaded or has no leader, the caller retries as if it had not responded.
     fn send(&self, web_request: &WebRequest) -> Result<WebResponse, RequestError> {
         let response = self.web.send(web_request).map_err(RequestError::Retry)?;
         match response.status {
