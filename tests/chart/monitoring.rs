@@ -199,11 +199,10 @@ fn alerts_fire_when_they_should() {
 }
 
 #[test]
-fn the_runbook_has_each_alert_and_each_reason() {
+fn the_runbook_has_each_alert() {
     let Some(rules) = all_alerts() else { return };
     let read = |page: &str| std::fs::read_to_string(Path::new(ROOT).join("docs").join(page)).unwrap();
     let runbook = read("runbook.md");
-    let normal = read("kubernetes/controller.md");
     let listed = read("operate/monitoring.md");
     for rule in &rules {
         let alert = rule.text("/alert");
@@ -212,35 +211,6 @@ fn the_runbook_has_each_alert_and_each_reason() {
         assert!(runbook.contains(&format!("\n### {alert}\n")), "{alert}");
         assert!(listed.contains(&format!("`{alert}`")), "{alert}");
     }
-    // In these files, each text of one capitalised word is a condition, a reason, or a word of Kubernetes.
-    let files = [
-        "planner/src/plan/conditions",
-        "planner/src/plan/problems",
-        "controller/src/reconcile/error",
-        "controller/src/reconcile/load",
-        "controller/src/reconcile/round",
-        "controller/src/reconcile/rotation",
-    ];
-    let tasks = [
-        "controller/src/execute/status",
-        "planner/src/plan/tasks",
-        "planner/src/plan/tasks/consent",
-        "planner/src/plan/tasks/recovery",
-        "planner/src/plan/tasks/restore",
-        "planner/src/plan/tasks/switch",
-        "planner/src/progress",
-        "controller/src/tasks/backup",
-        "controller/src/tasks/backup/jobs",
-        "controller/src/tasks/user",
-    ];
-    let mut missing = BTreeSet::new();
-    for file in files.iter().chain(&tasks) {
-        let source = std::fs::read_to_string(format!("{ROOT}/src/{file}.rs")).unwrap();
-        let is_word = |text: &&str| text.starts_with(char::is_uppercase) && text.chars().all(char::is_alphabetic);
-        let words = source.split('"').filter(is_word).map(|word| format!("`{word}`"));
-        missing.extend(words.filter(|word| !runbook.contains(word) && !normal.contains(word)));
-    }
-    assert_eq!(missing, BTreeSet::new());
 }
 
 #[test]

@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::plan;
+use crate::reason::Reason;
 
 /// One condition, without the times that the status adds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,7 +13,7 @@ pub struct ClusterCondition {
     pub kind: &'static str,
     /// `None`: the controller can't tell.
     pub is_true: Option<bool>,
-    pub reason: &'static str,
+    pub reason: Reason,
     pub message: String,
 }
 
@@ -30,17 +31,16 @@ pub const CERTIFICATES: &str = "CertificatesValid";
 pub const AVAILABLE: &str = "Available";
 pub const DEGRADED: &str = "Degraded";
 pub const PROGRESSING: &str = "Progressing";
+pub const AT_RISK: &str = "AtRisk";
 pub const CA_ROTATING: &str = "CARotating";
 /// A member foresees an outage. The cluster stays ready, because it still serves.
 pub const OUTAGE_AHEAD: &str = "OutageAhead";
-/// The reason for which a requested rotation does not begin.
-pub const NOT_OWN_CA: &str = "NotOwnCA";
 /// With [`STALLED`], these two sum up the others for Helm, Flux and all else that uses kstatus.
 pub const READY: &str = "Ready";
 pub const RECONCILING: &str = "Reconciling";
 
 /// All types that a cluster may have.
-pub const KINDS: [&str; 12] = [
+pub const KINDS: [&str; 10] = [
     READY,
     RECONCILING,
     STALLED,
@@ -50,13 +50,11 @@ pub const KINDS: [&str; 12] = [
     CERTIFICATES,
     CA_ROTATING,
     OUTAGE_AHEAD,
-    "EvenMembers",
-    "UnknownMembers",
-    "SharedNode",
+    AT_RISK,
 ];
 
 impl ClusterCondition {
-    pub fn new(kind: &'static str, is_true: bool, reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(kind: &'static str, is_true: bool, reason: Reason, message: impl Into<String>) -> Self {
         Self {
             kind,
             is_true: Some(is_true),
@@ -68,9 +66,12 @@ impl ClusterCondition {
     /// Whether a person should look at it.
     pub fn is_bad(&self) -> bool {
         if self.kind == CA_ROTATING {
-            return self.reason == NOT_OWN_CA;
+            return self.reason == Reason::NotOwnCA;
         }
-        let is_meant = matches!(self.reason, "Hibernates" | "Founds" | "AwaitsRestore" | "RunsTask");
+        let is_meant = matches!(
+            self.reason,
+            Reason::Hibernates | Reason::Founds | Reason::AwaitsRestore | Reason::RunsTask
+        );
         let should_be = matches!(self.kind, AVAILABLE | CERTIFICATES);
         !matches!(self.kind, PROGRESSING | READY | RECONCILING) && !is_meant && self.is_true != Some(should_be)
     }
@@ -88,7 +89,7 @@ impl ClusterCondition {
         Condition {
             type_: self.kind.to_owned(),
             status: self.status().to_owned(),
-            reason: self.reason.to_owned(),
+            reason: self.reason.to_string(),
             message: truncated(&self.message, 32_768),
             last_transition_time: since.map_or(Time(now), |since| since.last_transition_time.clone()),
             observed_generation: generation,
@@ -120,7 +121,7 @@ pub fn with_summary(mut conditions: Vec<ClusterCondition>) -> Vec<ClusterConditi
             .iter()
             .any(|one| one.kind == kind && one.is_true == Some(true))
     };
-    let is_up = is(AVAILABLE) || first.reason == "Hibernates";
+    let is_up = is(AVAILABLE) || first.reason == Reason::Hibernates;
     let is_ready = is_up && !is(STALLED) && !is(PROGRESSING) && !is(DEGRADED);
     let summary = [(READY, is_ready), (RECONCILING, !is_ready && !is(STALLED))];
     conditions
@@ -132,7 +133,7 @@ pub fn with_summary(mut conditions: Vec<ClusterCondition>) -> Vec<ClusterConditi
 pub fn headline(conditions: &[ClusterCondition]) -> Option<&ClusterCondition> {
     let of = |kind: &str| conditions.iter().find(|condition| condition.kind == kind);
     let bad = |kind: &str| of(kind).filter(|condition| condition.is_bad());
-    let awaits_restore = of(AVAILABLE).filter(|condition| condition.reason == "AwaitsRestore");
+    let awaits_restore = of(AVAILABLE).filter(|condition| condition.reason == Reason::AwaitsRestore);
     bad(STALLED)
         .or(awaits_restore)
         .or_else(|| [AVAILABLE, DEGRADED, CERTIFICATES].into_iter().find_map(bad))

@@ -15,6 +15,7 @@ use crate::conditions::{
 };
 use crate::kubernetes::{Error, Namespace};
 use crate::objects::names::MANAGER;
+use crate::reason::Reason;
 
 /// The longest text of an event.
 const NOTE_BYTES_MAX: usize = 1024;
@@ -24,9 +25,16 @@ fn grace_period(condition: &ClusterCondition) -> Duration {
     Duration::from_secs(match (condition.kind, condition.reason) {
         (
             DEGRADED,
-            "NoPod" | "PodStops" | "PodNotRunning" | "NoAnswer" | "Starts" | "WaitsToJoin" | "CatchesUp" | "NotAMember",
+            Reason::NoPod
+            | Reason::PodStops
+            | Reason::PodNotRunning
+            | Reason::NoAnswer
+            | Reason::Starts
+            | Reason::WaitsToJoin
+            | Reason::CatchesUp
+            | Reason::NotAMember,
         ) => 120,
-        (AVAILABLE, "QuorumLost") => 20,
+        (AVAILABLE, Reason::QuorumLost) => 20,
         _ => 0,
     })
 }
@@ -37,7 +45,7 @@ pub struct EventRecorder {
     /// This replica of the controller.
     identity: String,
     /// The last published state of each type of condition.
-    published: BTreeMap<&'static str, (Option<bool>, &'static str, String)>,
+    published: BTreeMap<&'static str, (Option<bool>, Reason, String)>,
     bad_since: BTreeMap<&'static str, Instant>,
 }
 
@@ -76,8 +84,8 @@ impl EventRecorder {
                 // After a start, only what is wrong.
                 None => condition.is_bad(),
             };
-            let is_waiting =
-                condition.kind == PROGRESSING && matches!(condition.reason, "Waits" | "AsWanted" | "NoQuorum");
+            let is_waiting = condition.kind == PROGRESSING
+                && matches!(condition.reason, Reason::Waits | Reason::AsWanted | Reason::NoQuorum);
             // No retry, because a namespace that is being deleted refuses all events.
             self.published.insert(condition.kind, now);
             if has_changed && !is_waiting {
@@ -98,7 +106,7 @@ impl EventRecorder {
             },
             event_time: Some(MicroTime(now)),
             type_: Some(kind.to_owned()),
-            reason: Some(condition.reason.to_owned()),
+            reason: Some(condition.reason.to_string()),
             note: Some(truncated(&condition.message, NOTE_BYTES_MAX)),
             action: Some(condition.kind.to_owned()),
             regarding: Some(about.clone()),

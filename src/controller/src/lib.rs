@@ -53,5 +53,5 @@ pub mod volumes;
 pub mod watch;
 
 pub use quorate_pki::secrets as certificates;
-pub use quorate_planner::{facts, plan, progress};
+pub use quorate_planner::{facts, plan, progress, reason};
 pub use run::main;

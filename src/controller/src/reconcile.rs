@@ -49,6 +49,7 @@ use crate::metrics::Metrics;
 use crate::observe::lost_volumes::MissingNodes;
 use crate::observe::tasks::TaskObjects;
 use crate::observe::{MemberClients, Resources};
+use crate::reason::Reason;
 
 /// Between two rounds at least, because one change in Kubernetes often follows another.
 const REQUEUE_MIN: Duration = Duration::from_millis(100);
@@ -110,7 +111,7 @@ pub struct Reconciler {
     /// The uid and the generation of the `QuorateCluster` for which `storage.onDelete: Keep` was last carried out.
     kept: Option<(Option<String>, Option<i64>)>,
     /// Why one of them could not be written, or why the volumes can't grow. The members are looked after all the same.
-    obstacle: Option<(&'static str, String)>,
+    obstacle: Option<(Reason, String)>,
     rotation: Rotation,
     users: users::Sweep,
     retention: retention::Retention,
@@ -211,7 +212,7 @@ impl Reconciler {
             RoundError::Stalled { reason, message } => {
                 let conditions = failure.conditions(&self.conditions);
                 if self.conditions != conditions {
-                    warn!(%namespace, cluster = %name, reason, error = %message, "the cluster needs attention");
+                    warn!(%namespace, cluster = %name, %reason, error = %message, "the cluster needs attention");
                 }
                 self.conditions = conditions;
             }

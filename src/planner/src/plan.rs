@@ -41,7 +41,7 @@ mod tasks;
 
 pub use self::action::{Action, TaskAction};
 pub use self::conditions::{Condition, ConditionType, conditions};
-pub use self::moves::{QUORUM_ON_ONE_NODE, crowded_node};
+pub use self::moves::crowded_node;
 pub use self::pvc_deletion::{is_complete, members_with_data};
 pub use self::tasks::Update;
 

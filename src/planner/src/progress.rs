@@ -1,9 +1,11 @@
 //! The state of a backup, restore, recovery or user, as Helm, Flux and `kubectl wait` read it.
 
+use crate::reason::Reason;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     pub state: State,
-    pub reason: &'static str,
+    pub reason: Reason,
     pub message: String,
 }
 
@@ -17,20 +19,20 @@ pub enum State {
 }
 
 impl Progress {
-    fn new(state: State, reason: &'static str, message: impl Into<String>) -> Self {
+    fn new(state: State, reason: Reason, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { state, reason, message }
     }
 
-    pub fn ready(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn ready(reason: Reason, message: impl Into<String>) -> Self {
         Self::new(State::Ready, reason, message)
     }
 
-    pub fn working(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn working(reason: Reason, message: impl Into<String>) -> Self {
         Self::new(State::Reconciling, reason, message)
     }
 
-    pub fn stalled(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn stalled(reason: Reason, message: impl Into<String>) -> Self {
         Self::new(State::Stalled, reason, message)
     }
 
@@ -38,7 +40,7 @@ impl Progress {
         let text = format!(
             "this namespace has no cluster {cluster} yet: create it, or name a QuorateCluster or a StatefulSet of the chart"
         );
-        Self::working("NoCluster", text)
+        Self::working(Reason::NoCluster, text)
     }
 
     pub fn is_ready(&self) -> bool {

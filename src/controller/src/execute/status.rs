@@ -9,12 +9,13 @@ use tracing::info;
 use crate::conditions::{self, ClusterCondition, READY, RECONCILING, STALLED};
 use crate::kubernetes::{Error, ErrorKind, Namespace, Object};
 use crate::progress::{Progress, State};
+use crate::reason::Reason;
 
 /// Turns the errors that a retry does not mend into a condition.
 pub fn refusal(error: Error) -> Result<Progress, Error> {
     match error.kind {
-        ErrorKind::Forbidden => Ok(Progress::stalled("Denied", error.to_string())),
-        ErrorKind::Invalid | ErrorKind::NoSuchKind => Ok(Progress::stalled("Refused", error.to_string())),
+        ErrorKind::Forbidden => Ok(Progress::stalled(Reason::Denied, error.to_string())),
+        ErrorKind::Invalid | ErrorKind::NoSuchKind => Ok(Progress::stalled(Reason::Refused, error.to_string())),
         _ => Err(error),
     }
 }

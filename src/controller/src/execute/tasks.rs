@@ -22,6 +22,7 @@ use crate::observe::tasks::{TaskObjects, recovery_phase, restore_phase, uid};
 use crate::ownership::{self, NameConflict};
 use crate::plan::{TaskAction, Update};
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 impl Executor<'_> {
     pub(super) async fn execute_task(&self, action: &TaskAction) -> Result<(), Error> {
@@ -74,7 +75,7 @@ impl Executor<'_> {
         };
         let refusal = match create.await {
             Ok(Ok(_)) => return Ok(()),
-            Ok(Err(taken)) => Progress::stalled("NameTaken", taken.message),
+            Ok(Err(taken)) => Progress::stalled(Reason::NameTaken, taken.message),
             Err(error) => status::refusal(error)?,
         };
         let mut failed = restore.status.clone().unwrap_or_default();

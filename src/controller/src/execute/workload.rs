@@ -14,6 +14,7 @@ use crate::objects::names;
 use crate::observe::jobs;
 use crate::ownership::{self, NameConflict};
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 const HASH: &str = "quorate.io/hash";
 
@@ -58,7 +59,7 @@ impl<'a> Workload<'a> {
         match self.namespace.get::<K>(&self.name).await? {
             Some(found) if found.meta().deletion_timestamp.is_some() => {
                 return Ok(Err(Progress::working(
-                    "Starting",
+                    Reason::Starting,
                     format!("waits until {} is deleted", self.name),
                 )));
             }
@@ -70,7 +71,7 @@ impl<'a> Workload<'a> {
             Some(found) if is_orphan(&found, cluster) => {}
             Some(found) if !self.owns(&found) => {
                 return Ok(Err(Progress::stalled(
-                    "NameTaken",
+                    Reason::NameTaken,
                     NameConflict::by(&found).to_string(),
                 )));
             }

@@ -14,6 +14,7 @@ use crate::crd::{QuorateCluster, TlsMode};
 use crate::kubernetes::Namespace;
 use crate::layout::Layout;
 use crate::objects::{Cluster, statefulset};
+use crate::reason::Reason;
 use crate::secrets::{self, SecretNames, SecretStatus};
 
 const INTERVAL: Duration = Duration::from_secs(600);
@@ -82,7 +83,7 @@ impl Certificates {
             }
             // The members go on with the certificates that they have.
             Some(fault) if !has_members => Err(RoundError::Stalled {
-                reason: "CertificateMissing",
+                reason: Reason::CertificateMissing,
                 message: fault.to_string(),
             }),
             _ => Ok(()),
@@ -122,14 +123,19 @@ impl Certificates {
 
     pub fn condition(&self) -> ClusterCondition {
         match (&self.fault, self.expires) {
-            (Some(fault), _) => ClusterCondition::new(CERTIFICATES, false, "CertificateFault", fault.to_string()),
+            (Some(fault), _) => ClusterCondition::new(CERTIFICATES, false, Reason::CertificateFault, fault.to_string()),
             (None, Some(end)) => {
                 let text = format!("the first certificate expires on {}", end.date());
-                ClusterCondition::new(CERTIFICATES, true, "Valid", text)
+                ClusterCondition::new(CERTIFICATES, true, Reason::Valid, text)
             }
             (None, None) => ClusterCondition {
                 is_true: None,
-                ..ClusterCondition::new(CERTIFICATES, false, "NotRead", "the controller has not read them yet")
+                ..ClusterCondition::new(
+                    CERTIFICATES,
+                    false,
+                    Reason::NotRead,
+                    "the controller has not read them yet",
+                )
             },
         }
     }

@@ -3,6 +3,7 @@
 use crate::apply;
 use crate::conditions::{self, AVAILABLE, CERTIFICATES, ClusterCondition, PROGRESSING, STALLED};
 use crate::kubernetes::{self, ErrorKind};
+use crate::reason::Reason;
 
 #[derive(Debug)]
 pub enum RoundError {
@@ -13,7 +14,7 @@ pub enum RoundError {
     /// Another controller has yet to do its part for a new cluster.
     Waiting(String),
     /// The user or an administrator must act.
-    Stalled { reason: &'static str, message: String },
+    Stalled { reason: Reason, message: String },
 }
 
 impl From<kubernetes::Error> for RoundError {
@@ -22,18 +23,18 @@ impl From<kubernetes::Error> for RoundError {
             ErrorKind::Conflict | ErrorKind::NotFound => Self::Conflict(error),
             ErrorKind::Unavailable => Self::Unavailable(error),
             ErrorKind::Forbidden => Self::Stalled {
-                reason: "Denied",
+                reason: Reason::Denied,
                 message: format!(
                     "Kubernetes does not let the controller do this: {error}. If a right is missing, add it: \
                      `quorate-controller rbac` lists all"
                 ),
             },
             ErrorKind::NoSuchKind => Self::Stalled {
-                reason: "KindMissing",
+                reason: Reason::KindMissing,
                 message: format!("{error}: install cert-manager or the Prometheus operator, or take back the setting"),
             },
             ErrorKind::Invalid => Self::Stalled {
-                reason: "Refused",
+                reason: Reason::Refused,
                 message: format!("Kubernetes refuses an object: {error}"),
             },
         }
@@ -45,11 +46,11 @@ impl From<apply::Error> for RoundError {
         match error {
             apply::Error::Kubernetes(error) => error.into(),
             apply::Error::StaleBinding(_) => Self::Stalled {
-                reason: "EarlierClusterIsBeingDeleted",
+                reason: Reason::EarlierClusterIsBeingDeleted,
                 message: error.to_string(),
             },
             apply::Error::SetTaken(_) | apply::Error::NameTaken(_) => Self::Stalled {
-                reason: "NameTaken",
+                reason: Reason::NameTaken,
                 message: error.to_string(),
             },
         }
@@ -70,11 +71,11 @@ impl RoundError {
     /// The conditions after this error. Availability is unknown, because the controller could not observe the cluster.
     pub fn conditions(&self, before: &[ClusterCondition]) -> Vec<ClusterCondition> {
         let (reason, message) = match self {
-            Self::Conflict(error) | Self::Unavailable(error) => ("Unavailable", error.to_string()),
+            Self::Conflict(error) | Self::Unavailable(error) => (Reason::Unavailable, error.to_string()),
             Self::Waiting(message) => {
                 return conditions::with_summary(vec![
-                    ClusterCondition::new(AVAILABLE, false, "Founds", message),
-                    ClusterCondition::new(PROGRESSING, true, "Waits", message),
+                    ClusterCondition::new(AVAILABLE, false, Reason::Founds, message),
+                    ClusterCondition::new(PROGRESSING, true, Reason::Waits, message),
                 ]);
             }
             Self::Stalled { reason, message } => (*reason, message.clone()),

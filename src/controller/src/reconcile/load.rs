@@ -15,6 +15,7 @@ use crate::objects::names;
 use crate::observe::resources::{self, Resources};
 use crate::observe::tasks::TaskObjects;
 use crate::progress::Progress;
+use crate::reason::Reason;
 use crate::{apply, bootstrap_guard, claim_protection, ownership, pvc_cleanup, release, volumes};
 
 /// The result of loading the objects with the cluster's name.
@@ -77,7 +78,7 @@ impl Reconciler {
                 resources.budget = Some(release::leave_to_helm(&self.namespace, budget, &["f:minAvailable"]).await?);
             }
             if let Some(refusal) = volumes::grow(&self.namespace, owner.as_ref(), &mut resources).await? {
-                self.obstacle = Some(("VolumesKeepTheirSize", refusal));
+                self.obstacle = Some((Reason::VolumesKeepTheirSize, refusal));
             }
         }
         tasks.read_details(&self.namespace, &resources).await?;
@@ -114,7 +115,7 @@ impl Reconciler {
         }
         let set = if owner.spec.paused {
             set.ok_or_else(|| RoundError::Stalled {
-                reason: "Paused",
+                reason: Reason::Paused,
                 message: "the cluster was paused before it was made: set paused to false".to_owned(),
             })?
         } else {
@@ -144,7 +145,7 @@ impl Reconciler {
         let is_due = self.applied_at.is_none_or(|at| at.elapsed() >= REQUEUE_STALLED);
         let is_due = is_due || !is_current || self.obstacle.take().is_some();
         let taken = apply::supporting_objects(namespace, defaults, owner, founders, !is_due).await?;
-        self.obstacle = taken.map(|taken| ("NameTaken", taken.to_string()));
+        self.obstacle = taken.map(|taken| (Reason::NameTaken, taken.to_string()));
         if is_due {
             match apply::optional_objects(namespace, defaults, owner)
                 .await
@@ -187,7 +188,7 @@ impl Reconciler {
         let has_stuck_pod = self
             .conditions
             .iter()
-            .any(|one| one.kind == DEGRADED && one.reason == "PodNotRunning");
+            .any(|one| one.kind == DEGRADED && one.reason == Reason::PodNotRunning);
         self.certificates
             .is_due(generation, self.clients.is_reachable() && !has_stuck_pod)
     }
@@ -231,7 +232,7 @@ fn check_size(field: &str, number: u32) -> Result<(), RoundError> {
         return Ok(());
     }
     Err(RoundError::Stalled {
-        reason: "TooManyReplicas",
+        reason: Reason::TooManyReplicas,
         message: format!("{field} is {number}, and the controller manages at most {REPLICAS_MAX} pods: lower it"),
     })
 }

@@ -11,13 +11,14 @@ use tracing::info;
 
 use crate::certificates::rotation::{self, State};
 use crate::certificates::{CA, CERTIFICATE, ExistingSecret, SecretUpdate, Secrets};
-use crate::conditions::{CA_ROTATING, ClusterCondition, NOT_OWN_CA};
+use crate::conditions::{CA_ROTATING, ClusterCondition};
 use crate::crd::QuorateCluster;
 use crate::facts::{Ordinal, World};
 use crate::kubernetes::Namespace;
 use crate::members::Report;
 use crate::objects::names;
 use crate::observe::{MemberStatuses, Resources};
+use crate::reason::Reason;
 use crate::{ownership, secrets};
 
 const PAUSE_DEFAULT: Duration = Duration::from_secs(300);
@@ -70,10 +71,10 @@ impl Rotation {
         if !uses_own || !found.contains_key(&name("ca")) || pending.is_empty() {
             self.condition = match uses_own {
                 _ if request.is_none() => None,
-                true => condition(false, "Rotated", "all certificates are from the new CA"),
+                true => condition(false, Reason::Rotated, "all certificates are from the new CA"),
                 false => condition(
                     false,
-                    NOT_OWN_CA,
+                    Reason::NotOwnCA,
                     "only a CA of the controller or of the chart's Job can be rotated",
                 ),
             };
@@ -93,7 +94,7 @@ impl Rotation {
             "step 1 of 3, both CAs are trusted"
         };
         if let Some(cause) = self.wait(&states, pause, behind(world, statuses, &found)) {
-            self.condition = condition(true, "RotatesCA", &format!("{step}: {cause}"));
+            self.condition = condition(true, Reason::RotatesCA, &format!("{step}: {cause}"));
             return Ok(false);
         }
         self.loaded_at = None;
@@ -109,7 +110,7 @@ impl Rotation {
             .await?;
         }
         info!(namespace = %namespace.name, cluster = %world.name, action = "rotate-ca", "changed a cluster");
-        self.condition = condition(true, "RotatesCA", "updating the Secrets");
+        self.condition = condition(true, Reason::RotatesCA, "updating the Secrets");
         Ok(true)
     }
 

@@ -19,6 +19,7 @@ use crate::observe::lost_volumes::{self, NodeFailures};
 use crate::observe::tasks::TaskObjects;
 use crate::observe::{MemberStatuses, Resources};
 use crate::plan::{self, Action, Plan};
+use crate::reason::Reason;
 use crate::{apply, kubernetes, secrets};
 
 impl Reconciler {
@@ -44,7 +45,7 @@ impl Reconciler {
             .poll(&resources.layout, &assemble::addresses(resources))
             .await;
         let statuses = statuses.map_err(|error| RoundError::Stalled {
-            reason: "CertificateFault",
+            reason: Reason::CertificateFault,
             message: error.to_string(),
         })?;
         check_releases(&statuses)?;
@@ -90,10 +91,12 @@ impl Reconciler {
             Ok(false) => {}
             Ok(true) => self.certificates.begin(),
             Err(secrets::Error::Kubernetes(error)) => return Err(error.into()),
-            Err(secrets::Error::Certificate(fault)) => self.obstacle = Some(("CertificateFault", fault.to_string())),
+            Err(secrets::Error::Certificate(fault)) => {
+                self.obstacle = Some((Reason::CertificateFault, fault.to_string()))
+            }
         }
         self.conditions = self.all_conditions(resources, tasks, &world, &statuses, action.as_ref());
-        let is_only_crowded = |one: &ClusterCondition| (one.kind, one.reason) == (DEGRADED, plan::QUORUM_ON_ONE_NODE);
+        let is_only_crowded = |one: &ClusterCondition| (one.kind, one.reason) == (DEGRADED, Reason::QuorumOnOneNode);
         if is_fresh
             && action.is_none()
             && updates.is_empty()
@@ -179,12 +182,12 @@ impl Reconciler {
             .and_then(|status| status.observed_generation);
         for condition in &mut all {
             match (condition.kind, condition.reason, self.certificates.fault()) {
-                (AVAILABLE, "QuorumLost", Some(fault)) if is_silent => {
+                (AVAILABLE, Reason::QuorumLost, Some(fault)) if is_silent => {
                     let text = format!("the controller can't reach the members: {fault}");
-                    *condition = ClusterCondition::new(AVAILABLE, false, "CertificateFault", text);
+                    *condition = ClusterCondition::new(AVAILABLE, false, Reason::CertificateFault, text);
                     condition.is_true = None;
                 }
-                (AVAILABLE, "QuorumLost" | "Founds", _) if !self.retention.unclaimed.is_empty() => {
+                (AVAILABLE, Reason::QuorumLost | Reason::Founds, _) if !self.retention.unclaimed.is_empty() => {
                     condition.message = format!(
                         "deleted claims have left the volumes {}, which may have the data: see 'A deleted claim' in \
                          docs/runbook.md. Otherwise: {}",
@@ -192,15 +195,15 @@ impl Reconciler {
                         condition.message
                     );
                 }
-                (DEGRADED, "AllServe", _) if world.desired() > 0 => {
+                (DEGRADED, Reason::AllServe, _) if world.desired() > 0 => {
                     if let Some(text) = tasks.failing_backup() {
-                        *condition = ClusterCondition::new(DEGRADED, true, "NotBackedUp", text);
+                        *condition = ClusterCondition::new(DEGRADED, true, Reason::NotBackedUp, text);
                     }
                 }
                 // Until then all pods count as current, and Helm would take the rollout for complete.
-                (PROGRESSING, "AsWanted", ..) if observed < resources.set.metadata.generation => {
+                (PROGRESSING, Reason::AsWanted, ..) if observed < resources.set.metadata.generation => {
                     let text = "waits until Kubernetes has seen the last change of the StatefulSet";
-                    *condition = ClusterCondition::new(PROGRESSING, true, "Waits", text);
+                    *condition = ClusterCondition::new(PROGRESSING, true, Reason::Waits, text);
                 }
                 _ => {}
             }
@@ -210,7 +213,12 @@ impl Reconciler {
         all.extend(self.rotation.condition.clone());
         all.push(match &self.obstacle {
             Some((reason, message)) => ClusterCondition::new(STALLED, true, reason, message),
-            None => ClusterCondition::new(STALLED, false, "Works", "nothing keeps the controller from its work"),
+            None => ClusterCondition::new(
+                STALLED,
+                false,
+                Reason::Works,
+                "nothing keeps the controller from its work",
+            ),
         });
         conditions::with_summary(all)
     }
@@ -247,7 +255,7 @@ impl Reconciler {
     fn delay(&self) -> std::time::Duration {
         let is_idle = |condition: &ClusterCondition| match condition.kind {
             "Progressing" => condition.is_true == Some(false),
-            "Available" => condition.is_true == Some(true) || condition.reason == "Hibernates",
+            "Available" => condition.is_true == Some(true) || condition.reason == Reason::Hibernates,
             _ => true,
         };
         if self.conditions.iter().all(is_idle) {
@@ -264,7 +272,7 @@ fn check_releases(statuses: &MemberStatuses) -> Result<(), RoundError> {
         let version = report.version.as_deref().unwrap_or_default();
         if matches!(numbers(version)[..], [major, minor, ..] if (major, minor) < OLDEST_PEER) {
             return Err(RoundError::Stalled {
-                reason: "ReleaseTooOld",
+                reason: Reason::ReleaseTooOld,
                 message: format!(
                     "{} runs Quorate {version}: install the controller of 0.5.0, and upgrade the members to 0.5.0 first",
                     report.name
@@ -284,7 +292,7 @@ fn outage_ahead(statuses: &MemberStatuses) -> Option<ClusterCondition> {
     }
     let texts = warned.iter().map(|(text, pods)| format!("{}: {text}", pods.join(", ")));
     let text = Vec::from_iter(texts).join("; ");
-    (!warned.is_empty()).then(|| ClusterCondition::new(OUTAGE_AHEAD, true, "MembersWarn", text))
+    (!warned.is_empty()).then(|| ClusterCondition::new(OUTAGE_AHEAD, true, Reason::MembersWarn, text))
 }
 
 fn desired_state(owner: &QuorateCluster, resources: &Resources) -> DesiredState {

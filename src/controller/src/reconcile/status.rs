@@ -20,6 +20,7 @@ use crate::observe::MemberStatuses;
 use crate::observe::resources::{self, Resources};
 use crate::observe::tasks::TaskObjects;
 use crate::progress::Progress;
+use crate::reason::Reason;
 use crate::{apply, volumes};
 
 impl Reconciler {
@@ -73,14 +74,19 @@ impl Reconciler {
         // Otherwise a task would alternate between this status and that of the plan.
         if let Some(cause) = headline(&self.conditions).filter(|_| !self.has_planned) {
             let text = format!("waits for {}: {}", self.name, cause.message);
-            report_waiting(&self.namespace, &tasks, &Progress::working("WaitsForCluster", text)).await?;
+            report_waiting(
+                &self.namespace,
+                &tasks,
+                &Progress::working(Reason::WaitsForCluster, text),
+            )
+            .await?;
         }
         Ok(())
     }
 
     fn reason(&self) -> String {
         headline(&self.conditions)
-            .map(|condition| condition.reason.to_owned())
+            .map(|condition| condition.reason.to_string())
             .unwrap_or_default()
     }
 

@@ -29,6 +29,7 @@ use crate::objects::names;
 use crate::observe::jobs::secs_since;
 use crate::observe::tasks::set_at;
 use crate::progress::Progress;
+use crate::reason::Reason;
 use crate::reconcile::Context;
 
 const POLL_BUSY: Duration = Duration::from_secs(2);
@@ -92,7 +93,7 @@ impl Rounds for Backup {
         };
         let progress = round.advance().await.or_else(status::refusal);
         // The age counts even while Kubernetes fails.
-        let progress = progress.unwrap_or_else(|error| Progress::working("Retrying", error.to_string()));
+        let progress = progress.unwrap_or_else(|error| Progress::working(Reason::Retrying, error.to_string()));
         let progress = round.unless_overdue(progress);
         let is_false =
             |condition: &Option<ClusterCondition>| condition.as_ref().is_some_and(|one| one.is_true == Some(false));
@@ -133,7 +134,7 @@ impl Round<'_> {
         };
         let Some(binding) = self.namespace.get::<ConfigMap>(&names::binding_map(cluster)).await? else {
             return Ok(Progress::working(
-                "WaitsForCluster",
+                Reason::WaitsForCluster,
                 format!("waits until {cluster} serves"),
             ));
         };
@@ -187,7 +188,7 @@ impl Round<'_> {
             &progress.message
         };
         Progress::stalled(
-            "Overdue",
+            Reason::Overdue,
             format!("the backup has stored nothing since {last}: {cause}"),
         )
     }
@@ -201,10 +202,10 @@ impl Round<'_> {
         result.error
     }
 
-    fn restorable(&self, reason: &'static str) -> Progress {
+    fn restorable(&self, reason: Reason) -> Progress {
         match &self.status.last_restorable_time {
             Some(time) => Progress::ready(reason, format!("the last restorable moment is {time}")),
-            None => Progress::working("Starting", "the first backup is running"),
+            None => Progress::working(Reason::Starting, "the first backup is running"),
         }
     }
 

@@ -24,6 +24,7 @@ use crate::members::{Account, Credentials, Member, Obstacle};
 use crate::observe::{MemberClients, Resources, assemble};
 use crate::ownership::NameConflict;
 use crate::progress::Progress;
+use crate::reason::Reason;
 use crate::reconcile::Context;
 use crate::secrets::{self, PASSWORD};
 
@@ -103,7 +104,7 @@ impl User {
         let layout = &resources.layout;
         let waits = |cause: &str| {
             Ok(Some(Progress::working(
-                "WaitsForCluster",
+                Reason::WaitsForCluster,
                 format!("waits for {cluster}: {cause}"),
             )))
         };
@@ -130,7 +131,7 @@ impl User {
         let is_own = |secret: &Secret| secret_metadata::is_own(secret, user);
         if let Some(foreign) = read.get(&name).filter(|secret| !is_own(secret)) {
             return Ok(Some(Progress::stalled(
-                "NameTaken",
+                Reason::NameTaken,
                 NameConflict::by(foreign).to_string(),
             )));
         }
@@ -146,11 +147,11 @@ impl User {
                 return waits(&cause);
             }
             let text = format!("the Secret {ca_name} is missing, so this user has no certificate and no access");
-            return Ok(Some(Progress::stalled("CertificateFault", text)));
+            return Ok(Some(Progress::stalled(Reason::CertificateFault, text)));
         }
         let desired = match self.entries(&name, layout, &root, &secrets::found(&read, is_own)) {
             Ok(desired) => desired,
-            Err(fault) => return Ok(Some(Progress::stalled("CertificateFault", fault.to_string()))),
+            Err(fault) => return Ok(Some(Progress::stalled(Reason::CertificateFault, fault.to_string()))),
         };
         let entries = desired.changes;
         // A new Secret comes last, because its certificate would have all rights in a cluster without authentication.
@@ -187,12 +188,12 @@ impl User {
         }
         Ok(Some(match ensured {
             Ok(None) => Progress::ready(
-                "Created",
+                Reason::Created,
                 format!("the Secret {name} has the endpoints and the credentials"),
             ),
             Ok(Some(Obstacle::LimitsPending(cause))) => return waits(&format!("the limits are not applied: {cause}")),
             Ok(Some(Obstacle::AuthDisabled)) => Progress::stalled(
-                "AuthDisabled",
+                Reason::AuthDisabled,
                 format!(
                     "every client of {cluster} has all rights: set its clients.requireAuth. If that is set, \
                      root has disabled authentication: run `etcdctl auth enable`"
@@ -203,7 +204,7 @@ impl User {
                     "{cluster} has a user {} already: delete it, or choose another name",
                     self.name
                 );
-                Progress::stalled("UserTaken", text)
+                Progress::stalled(Reason::UserTaken, text)
             }
             Err(error) => return waits(&error.to_string()),
         }))

@@ -1,10 +1,11 @@
 //! The conditions of the status: the state of the cluster, and what to do about it.
 
 use super::cluster::{Cluster, State};
-use super::problems::{ACCESS_DENIED, Problem, problems, split_brain, summary};
+use super::problems::{Problem, problems, split_brain, summary};
 use super::{Action, moves, outage, pvc_deletion, rollout, tasks};
 use crate::facts::tasks::Request;
 use crate::facts::{Member, MemberState, Membership, Ordinal, Slot, World};
+use crate::reason::Reason;
 
 /// A condition of the status, in the form that Kubernetes knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,7 +13,7 @@ pub struct Condition {
     pub kind: ConditionType,
     pub is_true: bool,
     /// One word for programs.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The problem, its location and its remedy.
     pub message: String,
 }
@@ -25,12 +26,8 @@ pub enum ConditionType {
     Progressing,
     /// A member needs attention.
     Degraded,
-    /// The user wants an even number of members.
-    EvenMembers,
-    /// The cluster has members that belong to no pod.
-    UnknownMembers,
-    /// One Node has so many voters that its loss costs the quorum.
-    SharedNode,
+    /// The cluster serves as wanted, but survives fewer faults than its size suggests.
+    AtRisk,
 }
 
 impl ConditionType {
@@ -40,9 +37,7 @@ impl ConditionType {
             Self::Available => "Available",
             Self::Progressing => "Progressing",
             Self::Degraded => "Degraded",
-            Self::EvenMembers => "EvenMembers",
-            Self::UnknownMembers => "UnknownMembers",
-            Self::SharedNode => "SharedNode",
+            Self::AtRisk => "AtRisk",
         }
     }
 }
@@ -53,12 +48,10 @@ pub fn conditions(world: &World, action: Option<&Action>) -> Vec<Condition> {
     if let Some(text) = tasks::describe_switch(world) {
         // The members are down on purpose.
         return vec![
-            condition(ConditionType::Available, (false, "RunsTask", text.clone())),
-            condition(ConditionType::Progressing, (true, "RunsTask", text.clone())),
-            condition(ConditionType::Degraded, (false, "RunsTask", text)),
-            condition(ConditionType::EvenMembers, even(world)),
-            condition(ConditionType::UnknownMembers, unknown(world)),
-            condition(ConditionType::SharedNode, shared_node(world)),
+            condition(ConditionType::Available, (false, Reason::RunsTask, text.clone())),
+            condition(ConditionType::Progressing, (true, Reason::RunsTask, text.clone())),
+            condition(ConditionType::Degraded, (false, Reason::RunsTask, text)),
+            condition(ConditionType::AtRisk, at_risk(world)),
         ];
     }
     let problems = problems(world, &state);
@@ -69,13 +62,11 @@ pub fn conditions(world: &World, action: Option<&Action>) -> Vec<Condition> {
             progressing(world, &state, action, &problems),
         ),
         condition(ConditionType::Degraded, degraded(&problems)),
-        condition(ConditionType::EvenMembers, even(world)),
-        condition(ConditionType::UnknownMembers, unknown(world)),
-        condition(ConditionType::SharedNode, shared_node(world)),
+        condition(ConditionType::AtRisk, at_risk(world)),
     ]
 }
 
-type Verdict = (bool, &'static str, String);
+type Verdict = (bool, Reason, String);
 
 fn condition(kind: ConditionType, (is_true, reason, message): Verdict) -> Condition {
     Condition {
@@ -92,7 +83,7 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
             let voters = cluster.voters();
             let serving = voters.clone().filter(|voter| cluster.votes(voter)).count();
             let text = format!("{serving} of {} voters serve", voters.count());
-            (true, "QuorumServes", text)
+            (true, Reason::QuorumServes, text)
         }
         State::ScaledToZero
             if world
@@ -102,24 +93,24 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
                 .all(|claim| claim.is_deleting) =>
         {
             let text = "0 members are wanted, so the cluster is stopped. It has no volume claims to keep";
-            (false, "Hibernates", text.to_owned())
+            (false, Reason::Hibernates, text.to_owned())
         }
         State::ScaledToZero => {
             let text =
                 "0 members are wanted, so the cluster is stopped. Its volumes are kept: scale up to start it again";
-            (false, "Hibernates", text.to_owned())
+            (false, Reason::Hibernates, text.to_owned())
         }
         State::OtherCluster { ours, theirs } => (
             false,
-            "AnotherCluster",
+            Reason::AnotherCluster,
             format!(
                 "the pods respond as members of cluster {theirs}, and this StatefulSet has founded cluster {ours}. The \
                  controller changes nothing. Find out whose volumes the pods have, and restore those of cluster {ours}"
             ),
         ),
-        State::Denied(_) => (true, "QuorumServes", "the members report a leader".to_owned()),
+        State::Denied(_) => (true, Reason::QuorumServes, "the members report a leader".to_owned()),
         State::NoQuorum if world.records.cluster.is_none() && !has_data(world) && world.tasks.awaits_restore => {
-            (false, "AwaitsRestore", awaits_restore(world))
+            (false, Reason::AwaitsRestore, awaits_restore(world))
         }
         State::NoQuorum if world.records.cluster.is_none() && !has_data(world) => {
             let text = format!(
@@ -127,10 +118,10 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
                 world.founders,
                 summary(problems)
             );
-            (false, "Founds", text)
+            (false, Reason::Founds, text)
         }
-        State::NoQuorum => (false, "QuorumLost", outage::quorum_lost(world, problems)),
-        State::Split(groups) => (false, "SplitBrain", split_brain(world, groups)),
+        State::NoQuorum => (false, Reason::QuorumLost, outage::quorum_lost(world, problems)),
+        State::Split(groups) => (false, Reason::SplitBrain, split_brain(world, groups)),
     }
 }
 
@@ -166,28 +157,28 @@ fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, proble
     match (action, state) {
         _ if world.is_paused => {
             let text = "the cluster is paused, so the controller changes nothing";
-            (false, "Paused", text.to_owned())
+            (false, Reason::Paused, text.to_owned())
         }
         (Some(action), _) => {
             let (reason, text) = describe(world, action);
             (true, reason, text)
         }
         (None, State::Running(cluster)) => match waits_for(cluster) {
-            Some(text) => (true, "Waits", text),
-            None if problems.is_empty() => (false, "AsWanted", as_desired(cluster)),
-            None => (true, "Waits", summary(problems)),
+            Some(text) => (true, Reason::Waits, text),
+            None if problems.is_empty() => (false, Reason::AsWanted, as_desired(cluster)),
+            None => (true, Reason::Waits, summary(problems)),
         },
-        (None, State::ScaledToZero) => (false, "Hibernates", "0 members are wanted".to_owned()),
-        (None, State::NoQuorum) => (false, "NoQuorum", "changes wait until a quorum serves".to_owned()),
-        (None, State::Denied(_)) => (false, ACCESS_DENIED, summary(problems)),
+        (None, State::ScaledToZero) => (false, Reason::Hibernates, "0 members are wanted".to_owned()),
+        (None, State::NoQuorum) => (false, Reason::NoQuorum, "changes wait until a quorum serves".to_owned()),
+        (None, State::Denied(_)) => (false, Reason::AccessDenied, summary(problems)),
         (None, State::Split(_)) => (
             false,
-            "SplitBrain",
+            Reason::SplitBrain,
             "changes wait until only one cluster serves".to_owned(),
         ),
         (None, State::OtherCluster { .. }) => (
             false,
-            "AnotherCluster",
+            Reason::AnotherCluster,
             "changes wait until the pods have their own data".to_owned(),
         ),
     }
@@ -241,7 +232,7 @@ fn waits_for(cluster: &Cluster<'_>) -> Option<String> {
     })
 }
 
-fn describe(world: &World, action: &Action) -> (&'static str, String) {
+fn describe(world: &World, action: &Action) -> (Reason, String) {
     let pod = |ordinal: &Ordinal| world.pod_name(*ordinal);
     let label = |id| match world.members().iter().find(|member| member.id == id) {
         Some(Member {
@@ -250,33 +241,35 @@ fn describe(world: &World, action: &Action) -> (&'static str, String) {
         _ => format!("member {id}"),
     };
     match action {
-        Action::Bind(cluster) => ("Binds", format!("binds all pods to cluster {cluster}")),
-        Action::RecordRepair(member) => ("Repairs", format!("begins to repair {}", label(*member))),
-        Action::SetMinAvailable(number) => ("SetsBudget", format!("sets the disruption budget to {number}")),
-        Action::AddLearner(ordinal) => ("AddsMember", format!("adds {} as a learner", pod(ordinal))),
-        Action::Promote(member) => ("Promotes", format!("makes {} a voter", label(*member))),
-        Action::Remove(member) => ("RemovesMember", format!("removes the member {}", label(*member))),
+        Action::Bind(cluster) => (Reason::Binds, format!("binds all pods to cluster {cluster}")),
+        Action::RecordRepair(member) => (Reason::Repairs, format!("begins to repair {}", label(*member))),
+        Action::SetMinAvailable(number) => (Reason::SetsBudget, format!("sets the disruption budget to {number}")),
+        Action::AddLearner(ordinal) => (Reason::AddsMember, format!("adds {} as a learner", pod(ordinal))),
+        Action::Promote(member) => (Reason::Promotes, format!("makes {} a voter", label(*member))),
+        Action::Remove(member) => (Reason::RemovesMember, format!("removes the member {}", label(*member))),
         Action::MoveLeader { from, to } => {
             let text = format!("moves leadership from {} to {}", label(*from), label(*to));
-            ("MovesLeader", text)
+            (Reason::MovesLeader, text)
         }
-        Action::DeletePod { ordinal, .. } => ("ReplacesPod", format!("replaces the pod {}", pod(ordinal))),
+        Action::DeletePod { ordinal, .. } => (Reason::ReplacesPod, format!("replaces the pod {}", pod(ordinal))),
         Action::DeleteClaim { ordinal, .. } => {
             let text = format!("deletes the claim of {}, whose volume is lost or vacated", pod(ordinal));
-            ("ReplacesVolume", text)
+            (Reason::ReplacesVolume, text)
         }
         Action::MarkClaim { ordinal, leaves, .. } => {
             let verb = if leaves.is_some() { "marks" } else { "no longer marks" };
             (
-                "MarksVolume",
+                Reason::MarksVolume,
                 format!("{verb} the claim of {} for deletion", pod(ordinal)),
             )
         }
         Action::DiscardClaim { ordinal, .. } => {
             let text = format!("deletes the claim of {}, whose member it has removed", pod(ordinal));
-            ("DeletesVolume", text)
+            (Reason::DeletesVolume, text)
         }
-        Action::Scale { from, to, .. } if to < from => ("RemovesPods", format!("lowers replicas from {from} to {to}")),
+        Action::Scale { from, to, .. } if to < from => {
+            (Reason::RemovesPods, format!("lowers replicas from {from} to {to}"))
+        }
         Action::Scale {
             from,
             to,
@@ -285,13 +278,13 @@ fn describe(world: &World, action: &Action) -> (&'static str, String) {
             let text = format!(
                 "raises replicas from {from} to {to} until there is a quorum that can remove members; then {desired} stay"
             );
-            ("RegainsQuorum", text)
+            (Reason::RegainsQuorum, text)
         }
-        Action::Scale { from, to, .. } => ("AddsPods", format!("raises replicas from {from} to {to}")),
-        Action::Task(_) => ("RunsTask", "takes a step of a restore or recovery".to_owned()),
+        Action::Scale { from, to, .. } => (Reason::AddsPods, format!("raises replicas from {from} to {to}")),
+        Action::Task(_) => (Reason::RunsTask, "takes a step of a restore or recovery".to_owned()),
         Action::Disarm(member) => {
             let text = format!("lets {} take a copy of the leader's data", label(*member));
-            ("Repairs", text)
+            (Reason::Repairs, text)
         }
     }
 }
@@ -299,56 +292,54 @@ fn describe(world: &World, action: &Action) -> (&'static str, String) {
 fn degraded(problems: &[Problem]) -> Verdict {
     match problems.first() {
         Some(first) => (true, first.reason, summary(problems)),
-        None => (false, "AllServe", "all members serve".to_owned()),
+        None => (false, Reason::AllServe, "all members serve".to_owned()),
     }
 }
 
-fn even(world: &World) -> Verdict {
-    let desired = world.desired();
-    let is_even = desired > 0 && desired.is_multiple_of(2);
-    if is_even {
-        let text = format!(
-            "{desired} members survive the loss of no more members than {} do: scale to {} or {}",
-            desired - 1,
-            desired - 1,
-            desired + 1
-        );
-        (true, "EvenNumber", text)
-    } else {
-        (false, "OddNumber", format!("{desired} members are wanted"))
-    }
-}
-
-fn unknown(world: &World) -> Verdict {
-    let foreign = world.members().iter().filter(|member| member.ordinal.is_none());
-    let foreign: Vec<_> = foreign
-        .map(|member| format!("{} {}", member.id, member.label))
-        .collect();
-    if foreign.is_empty() {
-        (false, "AllHavePods", "each member has a pod".to_owned())
-    } else {
-        let text = format!(
-            "these members belong to no pod of this StatefulSet: {}. The controller leaves them alone, and they count \
-                 for the quorum. Remove them with 'etcdctl member remove ID' if they are not yours",
-            foreign.join(", ")
-        );
-        (true, "NoPod", text)
-    }
-}
-
-fn shared_node(world: &World) -> Verdict {
-    match moves::crowded_node(world) {
-        Some((node, pods)) => {
-            let text = format!(
-                "{} share Node {node}, so its loss costs the quorum. Make room on another Node",
-                world.pod_names(&pods)
-            );
-            (true, moves::QUORUM_ON_ONE_NODE, text)
-        }
+/// The first risk gives the reason, and the message has all.
+fn at_risk(world: &World) -> Verdict {
+    let risks = Vec::from_iter([unknown(world), even(world), shared_node(world)].into_iter().flatten());
+    match risks.first() {
+        Some(first) => (true, first.reason, summary(&risks)),
         None => (
             false,
-            "Spread",
-            "no shared Node is known to endanger the quorum".to_owned(),
+            Reason::NoKnownRisk,
+            "the number and the placement of the members are sound".to_owned(),
         ),
     }
+}
+
+fn even(world: &World) -> Option<Problem> {
+    let desired = world.desired();
+    (desired > 0 && desired.is_multiple_of(2)).then(|| Problem {
+        reason: Reason::EvenNumber,
+        text: format!(
+            "{desired} members survive the loss of no more members than {0} do: scale to {0} or {1}",
+            desired - 1,
+            desired + 1
+        ),
+    })
+}
+
+fn unknown(world: &World) -> Option<Problem> {
+    let foreign = world.members().iter().filter(|member| member.ordinal.is_none());
+    let foreign = Vec::from_iter(foreign.map(|member| format!("{} {}", member.id, member.label)));
+    (!foreign.is_empty()).then(|| Problem {
+        reason: Reason::UnknownMembers,
+        text: format!(
+            "these members belong to no pod of this StatefulSet: {}. The controller leaves them alone, and they count \
+             for the quorum. Remove them with 'etcdctl member remove ID' if they are not yours",
+            foreign.join(", ")
+        ),
+    })
+}
+
+fn shared_node(world: &World) -> Option<Problem> {
+    moves::crowded_node(world).map(|(node, pods)| Problem {
+        reason: Reason::QuorumOnOneNode,
+        text: format!(
+            "{} share Node {node}, so its loss costs the quorum. Make room on another Node",
+            world.pod_names(&pods)
+        ),
+    })
 }

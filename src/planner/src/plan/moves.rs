@@ -10,8 +10,6 @@ use super::Action;
 use super::cluster::{Cluster, majority};
 use crate::facts::{Claim, Ordinal, World};
 
-pub const QUORUM_ON_ONE_NODE: &str = "QuorumOnOneNode";
-
 /// With fewer, one member would have the only copy during the move.
 const VOTERS_MIN: usize = 3;
 

@@ -4,10 +4,11 @@ use super::cluster::{Cluster, DataFault, State};
 use super::outage::has_no_data;
 use super::{moves, repair};
 use crate::facts::{Alarm, Member, MemberState, Ordinal, Phase, Slot, World};
+use crate::reason::Reason;
 
 /// One thing that is not as it should be.
 pub(super) struct Problem {
-    pub reason: &'static str,
+    pub reason: Reason,
     pub text: String,
 }
 
@@ -21,8 +22,6 @@ pub(super) const MANUAL: &str = "in docs/runbook.md";
 /// Said of a pod while no quorum has a copy of its data.
 pub(super) const CLAIM_DELETED: &str = "has a claim that is being deleted, so it loses its data when its pod ends. To keep \
     them, run 'kubectl exec POD -- quoratectl snapshot save - >FILE', and restore that snapshot";
-
-pub(super) const ACCESS_DENIED: &str = "AccessDenied";
 
 pub(super) fn access_denied(error: &str) -> String {
     format!(
@@ -50,14 +49,14 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
         State::Split(groups) => {
             let text = split_brain(world, groups);
             return vec![Problem {
-                reason: "SplitBrain",
+                reason: Reason::SplitBrain,
                 text,
             }];
         }
         State::Denied(error) => {
             let text = access_denied(error);
             return vec![Problem {
-                reason: ACCESS_DENIED,
+                reason: Reason::AccessDenied,
                 text,
             }];
         }
@@ -65,7 +64,7 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
     };
     let full = world.alarms.iter().filter_map(|alarm| match alarm {
         Alarm::NoSpace(member) => Some(Problem {
-            reason: "NoSpace",
+            reason: Reason::NoSpace,
             text: format!(
                 "member {member} has reached its quota, so the cluster accepts no more data: raise the quota, or \
                  delete keys and compact. The members disarm the alarm when a tenth is free; \
@@ -73,7 +72,7 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
             ),
         }),
         Alarm::Full(member) if !world.alarms.contains(&Alarm::NoSpace(*member)) => Some(Problem {
-            reason: "NoSpace",
+            reason: Reason::NoSpace,
             text: format!(
                 "member {member} refuses writes, because its data fill its volume or a quota: raise storage.size, the \
                  quota or the memory limit, or delete keys"
@@ -82,7 +81,7 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
         Alarm::Full(_) | Alarm::Corrupt(_) => None,
     });
     let crowd = cluster.and_then(moves::needless_crowd).map(|text| Problem {
-        reason: moves::QUORUM_ON_ONE_NODE,
+        reason: Reason::QuorumOnOneNode,
         text,
     });
     let ordinals = (0..world.desired()).map(Ordinal);
@@ -97,23 +96,23 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
 }
 
 /// The problem of one desired member.
-fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Option<(&'static str, String)> {
+fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Option<(Reason, String)> {
     let member = cluster.and_then(|cluster| Some((cluster, cluster.at(ordinal)?)));
     if let Some((cluster, member)) = member
         && let Some(data_fault) = cluster.data_fault(member)
     {
-        return Some(("Damaged", describe_fault(cluster, member, data_fault)));
+        return Some((Reason::Damaged, describe_fault(cluster, member, data_fault)));
     }
     if slot.claim.as_ref().is_some_and(|claim| claim.is_lost) && cluster.is_none() {
         let text = "has its volume on a Node that is gone or out of service. If that Node never comes back, delete the \
                     pod and its claim";
-        return Some(("VolumeLost", text.to_owned()));
+        return Some((Reason::VolumeLost, text.to_owned()));
     }
     let Some(pod) = &slot.pod else {
-        return Some(("NoPod", "has no pod yet".to_owned()));
+        return Some((Reason::NoPod, "has no pod yet".to_owned()));
     };
     if slot.is_claim_deleted() && cluster.is_none() && !has_no_data(slot) {
-        return Some(("ClaimDeleted", CLAIM_DELETED.to_owned()));
+        return Some((Reason::ClaimDeleted, CLAIM_DELETED.to_owned()));
     }
     if let Some(node) = pod.unready_node() {
         let text = format!(
@@ -121,53 +120,55 @@ fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
              taint node {0} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute'",
             node.name
         );
-        return Some(("NodeNotReady", text));
+        return Some((Reason::NodeNotReady, text));
     }
     match (pod.phase, &slot.member_state) {
         (Phase::Pending, _) => {
             let why = pod.problem.as_deref().unwrap_or("Kubernetes has not started it yet");
-            Some(("PodNotRunning", format!("does not run: {why}")))
+            Some((Reason::PodNotRunning, format!("does not run: {why}")))
         }
-        (Phase::Terminating, _) => Some(("PodStops", "is being deleted".to_owned())),
+        (Phase::Terminating, _) => Some((Reason::PodStops, "is being deleted".to_owned())),
         (Phase::Running, MemberState::Unresponsive) => {
             let text = "runs, but does not respond to the controller at its metrics port";
-            Some(("NoAnswer", text.to_owned()))
+            Some((Reason::NoAnswer, text.to_owned()))
         }
-        (Phase::Running, MemberState::Starting) => Some(("Starts", "is starting".to_owned())),
+        (Phase::Running, MemberState::Starting) => Some((Reason::Starts, "is starting".to_owned())),
         (Phase::Running, MemberState::Waiting { .. }) => {
-            Some(("WaitsToJoin", "waits until it can join the cluster".to_owned()))
+            Some((Reason::WaitsToJoin, "waits until it can join the cluster".to_owned()))
         }
         (Phase::Running, MemberState::Corrupt) => {
             let text = "can't read its data, and is replaced when there is a quorum without it";
-            Some(("Damaged", text.to_owned()))
+            Some((Reason::Damaged, text.to_owned()))
         }
         (Phase::Running, MemberState::OtherHistory) => {
             let text = "has data of another history than the quorum. Save a snapshot of it if you need them, then delete \
                         the pod and its claim";
-            Some(("OtherHistory", text.to_owned()))
+            Some((Reason::OtherHistory, text.to_owned()))
         }
         (Phase::Running, MemberState::Serving(serving)) => match member {
             None if cluster.is_some() => {
                 let text = "serves, but the quorum does not list it. If this lasts, its data are of another history: save \
                             a snapshot of it if you need them, then delete the pod and its claim";
-                Some(("NotAMember", text.to_owned()))
+                Some((Reason::NotAMember, text.to_owned()))
             }
             Some(_) if serving.disk_hangs => {
                 let text = "can't sync its log, because its disk hangs. Look for errors of the volume on its Node";
-                Some(("CatchesUp", text.to_owned()))
+                Some((Reason::CatchesUp, text.to_owned()))
             }
             Some((cluster, member)) if cluster.leader.is_some() && !cluster.votes(member) => Some((
-                "CatchesUp",
+                Reason::CatchesUp,
                 "does not follow the leader. If this lasts, check the network between the members".to_owned(),
             )),
-            Some((_, member)) if member.is_learner => Some(("CatchesUp", "is a learner that catches up".to_owned())),
+            Some((_, member)) if member.is_learner => {
+                Some((Reason::CatchesUp, "is a learner that catches up".to_owned()))
+            }
             Some((cluster, member)) if !cluster.is_steady(member) => {
-                Some(("CatchesUp", "has not caught up with the leader".to_owned()))
+                Some((Reason::CatchesUp, "has not caught up with the leader".to_owned()))
             }
             Some((cluster, member)) if cluster.is_claim_deleted(member) => {
                 let text = "has a claim that is being deleted, so it loses its data when its pod ends. Once at least three \
                             members serve, delete the pod, and the controller replaces the member";
-                Some(("ClaimDeleted", text.to_owned()))
+                Some((Reason::ClaimDeleted, text.to_owned()))
             }
             _ => None,
         },

@@ -20,6 +20,7 @@ use super::{Action, TaskAction, quorum};
 use crate::facts::tasks::{Goal, Request, Stage, Task, TaskPhase, TaskStatus};
 use crate::facts::{Membership, Ordinal, Pod, Uid, World};
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 /// The new status of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,11 +46,11 @@ impl Step {
         }
     }
 
-    fn working(phase: TaskPhase, reason: &'static str, message: impl Into<String>) -> Self {
+    fn working(phase: TaskPhase, reason: Reason, message: impl Into<String>) -> Self {
         Self::new(phase, Progress::working(reason, message))
     }
 
-    fn failed(reason: &'static str, message: impl Into<String>) -> Self {
+    fn failed(reason: Reason, message: impl Into<String>) -> Self {
         Self::new(TaskPhase::Failed, Progress::stalled(reason, message))
     }
 
@@ -63,7 +64,7 @@ pub(super) fn paused(world: &World) -> Vec<Update> {
     let update = |task: &Task| Update {
         task: task.uid.clone(),
         status: task.status.clone(),
-        progress: Progress::working("Paused", "the cluster is paused"),
+        progress: Progress::working(Reason::Paused, "the cluster is paused"),
     };
     world.tasks.unfinished().map(update).collect()
 }
@@ -121,7 +122,7 @@ fn step(world: &World, task: &Task, status: &mut TaskStatus, obstacle: Option<St
         }
         (TaskPhase::Forcing | TaskPhase::Switching, None, _) => switch::adopt(world, task),
         _ if world.tasks.has_separate_log => Step::failed(
-            "SeparateLog",
+            Reason::SeparateLog,
             "members with --wal-dir can't set their data aside: follow the runbook's steps without the controller",
         ),
         (_, None, Request::Restore(restore)) => restore::step(world, task, restore, status, obstacle),
@@ -154,10 +155,14 @@ fn join(world: &World, status: &TaskStatus) -> Step {
     let problems = member_problems(world);
     if voters < desired || !problems.is_empty() {
         let text = format!("{voters} of {desired} members have joined: {problems}");
-        return Step::working(TaskPhase::Joining, "Joining", text);
+        return Step::working(TaskPhase::Joining, Reason::Joining, text);
     }
     let is_restore = matches!(status.goal, Some(Goal::Restore(_)));
-    let reason = if is_restore { "Restored" } else { "Recovered" };
+    let reason = if is_restore {
+        Reason::Restored
+    } else {
+        Reason::Recovered
+    };
     Step::new(TaskPhase::Completed, Progress::ready(reason, text))
 }
 

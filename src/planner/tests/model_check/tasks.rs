@@ -16,6 +16,7 @@ use quorate_planner::facts::tasks::{
     Consent, Contents, JobState, NO_CLUSTER, Request, Restore as RestoreRequest, Stage, TaskPhase,
 };
 use quorate_planner::plan::{Action, Plan, TaskAction, plan};
+use quorate_planner::reason::Reason;
 
 use self::model::{Event, FOUNDED, Model, SLOTS};
 use self::search::{Planner, Search};
@@ -128,7 +129,7 @@ fn planted_bugs_in_consent_are_found() {
         let stuck = plan
             .updates
             .iter_mut()
-            .filter(|update| update.progress.reason == "PodNotRunning");
+            .filter(|update| update.progress.reason == Reason::PodNotRunning);
         stuck.for_each(|update| update.status.phase = TaskPhase::Staging);
         plan
     });

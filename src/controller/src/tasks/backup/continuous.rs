@@ -20,6 +20,7 @@ use crate::objects::jobs::JobPod;
 use crate::observe::jobs::{self, Run, age_secs, secs_since};
 use crate::observe::resources::node_of;
 use crate::progress::Progress;
+use crate::reason::Reason;
 use crate::secrets;
 
 /// A restart of a member or of the backup's pod interrupts a continuous backup for less than this.
@@ -101,10 +102,15 @@ impl Round<'_> {
         let is_recent = last_time(&self.status).is_some_and(|time| secs_since(time) <= LAG_MAX_SECS);
         let refusal = pod_refusal(deployment).filter(|_| pod.is_none());
         Ok(match refusal.map_or(health, Health::Failing) {
-            Health::Failing(error) if is_recent || self.has_just_hibernated() => Progress::working("Retrying", error),
-            Health::Failing(error) => Progress::stalled("BackupFailed", error),
-            Health::Writing if is_recent => self.restorable("Running"),
-            _ => Progress::working("Starting", "the backup is starting, catching up or storing a base"),
+            Health::Failing(error) if is_recent || self.has_just_hibernated() => {
+                Progress::working(Reason::Retrying, error)
+            }
+            Health::Failing(error) => Progress::stalled(Reason::BackupFailed, error),
+            Health::Writing if is_recent => self.restorable(Reason::Running),
+            _ => Progress::working(
+                Reason::Starting,
+                "the backup is starting, catching up or storing a base",
+            ),
         })
     }
 
@@ -179,7 +185,7 @@ impl Round<'_> {
             .find(|one| one.type_ == STALLED && one.status == "True")
         {
             return Ok(Some(Progress::stalled(
-                "BackupFailed",
+                Reason::BackupFailed,
                 format!("the backup {name}: {}", stalled.message),
             )));
         }
@@ -191,14 +197,14 @@ impl Round<'_> {
         // The first one may be older than the request if the writer's clock is ahead.
         if moments.len() < 2 {
             return Ok(Some(Progress::working(
-                "Starting",
+                Reason::Starting,
                 format!("waits until the backup {name} has the present moment"),
             )));
         }
         moments.clear();
         self.status.last_restorable_time = status.last_restorable_time;
         self.status.last_restorable_revision = status.last_restorable_revision;
-        Ok(Some(self.restorable("Completed")))
+        Ok(Some(self.restorable(Reason::Completed)))
     }
 }
 

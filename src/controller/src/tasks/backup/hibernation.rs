@@ -13,6 +13,7 @@ use crate::execute::workload::Workload;
 use crate::kubernetes::Error;
 use crate::objects::jobs::JobPod;
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 /// How long the members and then the backup may take to start again.
 const WAKE_TIME: Duration = Duration::from_secs(300);
@@ -43,17 +44,17 @@ impl Round<'_> {
         let mut conditions = self.status.conditions.iter();
         let has_failed = conditions.any(|condition| {
             let is_stalled = condition.type_ == STALLED && condition.status == "True";
-            is_stalled || condition.reason == "Retrying"
+            is_stalled || condition.reason == Reason::Retrying.name()
         });
         if has_failed {
             let text = format!("the backup had failed when {cluster} was scaled to zero: scale it up to try again");
-            Progress::stalled("BackupFailed", text)
+            Progress::stalled(Reason::BackupFailed, text)
         } else if let Some(time) = &self.status.last_restorable_time {
             let text = format!("{cluster} has no members; the last moment that is known to be restorable is {time}");
-            Progress::ready("Hibernates", text)
+            Progress::ready(Reason::Hibernates, text)
         } else {
             let text = format!("{cluster} has no members, so the first backup has to wait");
-            Progress::working("WaitsForCluster", text)
+            Progress::working(Reason::WaitsForCluster, text)
         }
     }
 

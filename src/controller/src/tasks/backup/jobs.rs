@@ -12,6 +12,7 @@ use crate::kubernetes::Error;
 use crate::objects::jobs::{OWNER_LABEL, WORKLOAD_LABEL};
 use crate::observe::jobs::{self, Run, age_secs, pod_label, secs_since};
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 pub(super) const TRIAL: &str = "TrialRestored";
 pub(super) const JOBS_END: &str = "JobsEnd";
@@ -20,12 +21,12 @@ pub(super) const JOBS_END: &str = "JobsEnd";
 pub(super) fn recorded(status: &BackupStatus, kind: &'static str) -> Option<ClusterCondition> {
     let found = status.conditions.iter().find(|condition| condition.type_ == kind)?;
     let known = [
-        ("NotYet", None),
-        ("Restored", Some(true)),
-        ("TrialFailed", Some(false)),
-        ("SidecarKeepsRunning", Some(false)),
+        (Reason::NotYet, None),
+        (Reason::Restored, Some(true)),
+        (Reason::TrialFailed, Some(false)),
+        (Reason::SidecarKeepsRunning, Some(false)),
     ];
-    let (reason, is_true) = known.into_iter().find(|(reason, _)| *reason == found.reason)?;
+    let (reason, is_true) = known.into_iter().find(|(reason, _)| reason.name() == found.reason)?;
     Some(ClusterCondition {
         kind,
         is_true,
@@ -57,14 +58,14 @@ impl Round<'_> {
         let progress = self.outcome(workload, Some(&spec)).await?;
         if serde_json::json!(cron_job.spec)["suspend"] == true {
             return Ok(Progress::stalled(
-                "BackupFailed",
+                Reason::BackupFailed,
                 format!("the CronJob {} is suspended", workload.name),
             ));
         }
         // A run that is in time leaves the backup ready.
         let progress = self.unless_overdue(progress);
-        Ok(if progress.reason == "Starting" {
-            self.restorable("Scheduled")
+        Ok(if progress.reason == Reason::Starting {
+            self.restorable(Reason::Scheduled)
         } else {
             progress
         })
@@ -84,7 +85,7 @@ impl Round<'_> {
 
     /// Records what the backup's Jobs have done.
     pub(super) async fn outcome(&mut self, workload: &Workload<'_>, spec: Option<&Value>) -> Result<Progress, Error> {
-        let running = || Progress::working("Starting", "the backup is running");
+        let running = || Progress::working(Reason::Starting, "the backup is running");
         let mut active = None;
         for run in self.collect_runs(workload, spec).await? {
             match run {
@@ -92,18 +93,18 @@ impl Round<'_> {
                 // Its result was recorded before its pod was deleted.
                 Run::Failed(_) if self.has_ended() => {}
                 Run::Failed(error) => self.status.last_error = Some(error),
-                Run::Stuck(cause) => active = Some(Progress::stalled("BackupFailed", cause)),
-                Run::Running(Some(error)) => active = Some(Progress::working("Retrying", error)),
+                Run::Stuck(cause) => active = Some(Progress::stalled(Reason::BackupFailed, cause)),
+                Run::Running(Some(error)) => active = Some(Progress::working(Reason::Retrying, error)),
                 Run::Running(None) | Run::Starting => active = Some(running()),
             }
         }
         Ok(match (active, &self.status.last_error) {
             (Some(stuck), _) if stuck.is_stalled() => stuck,
-            (_, Some(error)) => Progress::stalled("BackupFailed", error),
-            _ if self.has_ended() => self.restorable("Completed"),
+            (_, Some(error)) => Progress::stalled(Reason::BackupFailed, error),
+            _ if self.has_ended() => self.restorable(Reason::Completed),
             (Some(progress), None) => progress,
             (None, None) if self.backup.spec.mode == BackupMode::Once => running(),
-            (None, None) => self.restorable("Scheduled"),
+            (None, None) => self.restorable(Reason::Scheduled),
         })
     }
 
@@ -122,7 +123,7 @@ impl Round<'_> {
                         "the sidecar {name} keeps the Jobs from ending, so they run only while the controller deletes \
                          them: make it a native sidecar, or exclude these pods from its injection"
                     );
-                    ClusterCondition::new(JOBS_END, false, "SidecarKeepsRunning", text)
+                    ClusterCondition::new(JOBS_END, false, Reason::SidecarKeepsRunning, text)
                 });
             }
             // A Job keeps its template, so it would block the corrected one for ever.
@@ -158,7 +159,7 @@ impl Round<'_> {
         };
         let mut trial = self.trial.clone().unwrap_or_else(|| ClusterCondition {
             is_true: None,
-            ..ClusterCondition::new(TRIAL, false, "NotYet", "no trial restore has ended yet")
+            ..ClusterCondition::new(TRIAL, false, Reason::NotYet, "no trial restore has ended yet")
         });
         if self.status.last_restorable_time.is_none() {
             return Ok(Some(trial));
@@ -170,7 +171,7 @@ impl Round<'_> {
         if backup.store.claim.is_some() && backup.mode == BackupMode::Continuous {
             pod.run_beside(WORKLOAD_LABEL, &writer.name);
         }
-        let failed = |text| ClusterCondition::new(TRIAL, false, "TrialFailed", text);
+        let failed = |text| ClusterCondition::new(TRIAL, false, Reason::TrialFailed, text);
         let spec = pod.cron_job(schedule);
         let cron_job = match workload.ensure::<CronJob>(&backup.cluster, spec.clone()).await? {
             Ok(cron_job) => cron_job,
@@ -196,7 +197,7 @@ impl Round<'_> {
                         "the last trial has restored the state of {}",
                         result.time.unwrap_or_default()
                     );
-                    trial = ClusterCondition::new(TRIAL, true, "Restored", text);
+                    trial = ClusterCondition::new(TRIAL, true, Reason::Restored, text);
                 }
                 Run::Failed(error) | Run::Stuck(error) => trial = failed(error),
                 Run::Running(_) | Run::Starting => {}

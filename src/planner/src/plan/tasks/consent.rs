@@ -6,6 +6,7 @@
 use crate::facts::tasks::{CONSENT_MINUTES, Consent, Contents, DataId, Dataset, Job, JobState, Request, Restore, Task};
 use crate::facts::{Ordinal, Phase, Slot, World};
 use crate::plan::TaskAction;
+use crate::reason::Reason;
 
 pub(super) enum Verdict {
     NotRecorded,
@@ -18,7 +19,7 @@ pub(super) enum Verdict {
     Unverified,
     NeedsConsent,
     Void {
-        reason: &'static str,
+        reason: Reason,
         cause: String,
     },
 }
@@ -72,13 +73,13 @@ pub(super) fn check(world: &World, task: &Task, restore: &Restore) -> Verdict {
         unknown: unknown_volumes(world, job),
     };
     let used = || Verdict::Void {
-        reason: "ConsentUsed",
+        reason: Reason::ConsentUsed,
         cause: "this restore was applied before, and replaceData counts only once. To repeat it, use another name, \
                 and no annotation quorate.io/consent"
             .to_owned(),
     };
     let expired = |cause: &str| Verdict::Void {
-        reason: "ConsentExpired",
+        reason: Reason::ConsentExpired,
         cause: format!("{cause}. Check the cluster, and create the restore again if you still want it"),
     };
     match &restore.consent {

@@ -7,8 +7,9 @@ use crate::facts::tasks::TaskPhase::Pending;
 use crate::facts::tasks::{Backup, CONSENT_MINUTES, Contents, Goal, Task, TaskStatus};
 use crate::facts::{LastEntry, MemberState, Membership, Ordinal, Slot, World};
 use crate::plan::outage::has_no_data;
-use crate::plan::problems::{ACCESS_DENIED, CLAIM_DELETED, access_denied};
+use crate::plan::problems::{CLAIM_DELETED, access_denied};
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 pub(super) fn step(
     world: &World,
@@ -25,14 +26,16 @@ pub(super) fn step(
     };
     match (&world.table, obstacle) {
         (Membership::Confirmed { .. }, _) => return switch::not_needed(),
-        (Membership::Split(_), _) => return refuse("SplitBrain", "several clusters serve under this name".to_owned()),
-        (Membership::Denied(error), _) => return refuse(ACCESS_DENIED, access_denied(error)),
+        (Membership::Split(_), _) => {
+            return refuse(Reason::SplitBrain, "several clusters serve under this name".to_owned());
+        }
+        (Membership::Denied(error), _) => return refuse(Reason::AccessDenied, access_denied(error)),
         _ if task.is_expired && confirm.is_some() => {
             let text =
                 format!("the confirmation was not used within {CONSENT_MINUTES} minutes: start another recovery");
-            return refuse("ConsentExpired", text);
+            return refuse(Reason::ConsentExpired, text);
         }
-        (_, Some(text)) => return Step::working(Pending, "WaitsForTask", text),
+        (_, Some(text)) => return Step::working(Pending, Reason::WaitsForTask, text),
         (_, None) => {}
     }
     status.survivors = survivors(world);
@@ -41,7 +44,10 @@ pub(super) fn step(
     // The switch restarts the survivor.
     let chosen = candidates.clone().find(|(pod, _)| !world.slots[pod].is_claim_deleted());
     if let (None, Some((pod, _))) = (chosen, candidates.next()) {
-        return refuse("ClaimDeleted", format!("{} {CLAIM_DELETED}", world.pod_name(*pod)));
+        return refuse(
+            Reason::ClaimDeleted,
+            format!("{} {CLAIM_DELETED}", world.pod_name(*pod)),
+        );
     }
     let chosen = chosen.map(|(pod, end)| (*pod, *end, world.slots[pod].contents));
     let Some((pod, end, Contents::Data { id, revision })) = chosen else {
@@ -49,9 +55,9 @@ pub(super) fn step(
         let may_report =
             |(pod, slot): (&Ordinal, &Slot)| named == Some(&world.pod_name(*pod)) && slot.contents == Contents::Unknown;
         if is_all_lost(world) || named.is_some() && !world.slots.iter().any(may_report) {
-            return refuse("NoSurvivor", text);
+            return refuse(Reason::NoSurvivor, text);
         }
-        return Step::working(Pending, "NoSurvivor", text);
+        return Step::working(Pending, Reason::NoSurvivor, text);
     };
     let lineage = id.lineage.map(|lineage| format!(":{lineage}")).unwrap_or_default();
     let token = format!("{}:{}:{}{lineage}", world.pod_name(pod), end.term, end.index);
@@ -69,7 +75,7 @@ pub(super) fn step(
         loss(world, pod, end, &status.survivors),
         backup.unwrap_or_default()
     );
-    Step::working(Pending, "AwaitsConfirmation", text)
+    Step::working(Pending, Reason::AwaitsConfirmation, text)
 }
 
 fn is_all_lost(world: &World) -> bool {

@@ -7,6 +7,7 @@ use crate::facts::tasks::{Consent, Goal, JobState, Placement, Restore, Task, Tas
 use crate::facts::{MemberState, Membership, Ordinal, Pod, Slot, World};
 use crate::plan::TaskAction;
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 pub(super) fn step(
     world: &World,
@@ -16,7 +17,9 @@ pub(super) fn step(
     obstacle: Option<String>,
 ) -> Step {
     let mut step = match (consent::check(world, task, restore), obstacle) {
-        (Verdict::NotRecorded, _) => Step::working(status.phase, "Starting", "recording which data it may replace"),
+        (Verdict::NotRecorded, _) => {
+            Step::working(status.phase, Reason::Starting, "recording which data it may replace")
+        }
         (Verdict::Void { reason, cause }, _) => Step::failed(reason, cause),
         (Verdict::NeedsConsent, _) => {
             let text = format!(
@@ -26,9 +29,9 @@ pub(super) fn step(
             // If only the Job has seen the data, it stays as the evidence.
             let is_evident = world.records.cluster.is_some() || !world.tasks.awaits_restore;
             let phase = if is_evident { Pending } else { status.phase };
-            Step::new(phase, Progress::stalled("ClusterHasData", text))
+            Step::new(phase, Progress::stalled(Reason::ClusterHasData, text))
         }
-        (_, Some(text)) => Step::working(status.phase, "WaitsForTask", text),
+        (_, Some(text)) => Step::working(status.phase, Reason::WaitsForTask, text),
         (verdict, None) => match status.pod.filter(|_| status.phase == Staging) {
             Some(pod) => stage(world, task, restore, status, pod, verdict),
             None => begin(world, restore, status),
@@ -78,7 +81,7 @@ fn wait_for_rollout(world: &World, phase: TaskPhase) -> Option<Step> {
     };
     let text = "waits until a pod serves with the newest template, because all pods would restart with it. If none does, \
                 revert the last change";
-    (has_old_pod && is_doubtful).then(|| Step::working(phase, "WaitsForPod", text))
+    (has_old_pod && is_doubtful).then(|| Step::working(phase, Reason::WaitsForPod, text))
 }
 
 fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
@@ -89,14 +92,18 @@ fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
     let wanted = match (status.pod, &restore.placement) {
         (Some(pod), _) => return staging(world, pod, None),
         _ if world.desired() == 0 => {
-            return Step::working(Pending, "WaitsForPod", "the cluster is scaled to zero: scale it up");
+            return Step::working(
+                Pending,
+                Reason::WaitsForPod,
+                "the cluster is scaled to zero: scale it up",
+            );
         }
         (None, Placement::Pod(name)) => name.to_string(),
         (None, _) => format!("a pod of {}", world.name),
     };
     Step::working(
         Pending,
-        "WaitsForPod",
+        Reason::WaitsForPod,
         format!(
             "waits until {wanted} is on a Node that is ready, and has a claim that is not being deleted. If a volume is \
              lost for good, delete its pod and its claim"
@@ -110,7 +117,7 @@ fn staging(world: &World, pod: Ordinal, error: Option<&str>) -> Step {
         .unwrap_or_default();
     Step::working(
         Staging,
-        "Staging",
+        Reason::Staging,
         format!("restoring into the volume of {}{retry}", world.pod_name(pod)),
     )
 }
@@ -135,7 +142,7 @@ fn stage(
     let is_claim_deleted = world.slots.get(&pod).is_some_and(Slot::is_claim_deleted);
     if switch::is_claim_lost(world, pod, job.claim.as_ref()) || is_claim_deleted {
         let text = format!("the volume of {} was lost during the restore", world.pod_name(pod));
-        return Step::failed("RestoreFailed", text);
+        return Step::failed(Reason::RestoreFailed, text);
     }
     if job.is_unschedulable {
         // Only the scheduler knows where the source's volume can be mounted, and which Node has room.
@@ -149,8 +156,8 @@ fn stage(
     }
     let cluster = match &job.state {
         JobState::Working(error) => return staging(world, pod, error.as_deref()),
-        JobState::Stuck(cause) => return Step::new(Staging, Progress::stalled("PodNotRunning", &**cause)),
-        JobState::Failed(error) => return Step::failed("RestoreFailed", &**error),
+        JobState::Stuck(cause) => return Step::new(Staging, Progress::stalled(Reason::PodNotRunning, &**cause)),
+        JobState::Failed(error) => return Step::failed(Reason::RestoreFailed, &**error),
         JobState::Staged { cluster, time, .. } => {
             status.time.clone_from(time);
             *cluster
@@ -172,7 +179,7 @@ fn stage(
     };
     Step::working(
         Staging,
-        "WaitsForPod",
+        Reason::WaitsForPod,
         format!("waits until {awaited}. {}", member_problems(world)),
     )
 }

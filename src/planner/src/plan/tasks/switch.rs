@@ -23,6 +23,7 @@ use crate::plan::TaskAction;
 use crate::plan::outage::has_no_data;
 use crate::plan::problems::CLAIM_DELETED;
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 /// How many fingerprints of restores the binding keeps.
 const USED_MAX: usize = 100;
@@ -74,7 +75,7 @@ pub(super) fn begin(world: &World, task: &Task, goal: Goal, first: Ordinal) -> S
             "the Nodes of {pods} are not ready, so these pods may still accept writes. {}",
             taint_advice(world)
         );
-        return Step::working(task.status.phase, "WaitsForPod", text);
+        return Step::working(task.status.phase, Reason::WaitsForPod, text);
     }
     let would_lose_data = |slot: &Slot| {
         let runs = slot.pod.as_ref().is_some_and(|pod| !pod.is_stopping());
@@ -83,7 +84,7 @@ pub(super) fn begin(world: &World, task: &Task, goal: Goal, first: Ordinal) -> S
     if let Some((ordinal, _)) = world.slots.iter().find(|(_, slot)| would_lose_data(slot)) {
         let pod = world.pod_name(*ordinal);
         let text = format!("waits until you have deleted the pod {pod}, which {CLAIM_DELETED}");
-        return Step::working(task.status.phase, "WaitsForPod", text);
+        return Step::working(task.status.phase, Reason::WaitsForPod, text);
     }
     let has_data = world.records.cluster.is_some() || world.slots.values().any(|slot| data_of(slot).is_some());
     let stage = if world.tasks.awaits_restore && !has_data {
@@ -98,7 +99,8 @@ pub(super) fn begin(world: &World, task: &Task, goal: Goal, first: Ordinal) -> S
         binding.used.insert(0, restore.fingerprint.clone());
         binding.used.truncate(USED_MAX);
     }
-    Step::working(task.status.phase, "Starting", "stopping the members").with(TaskAction::Rebind { cluster, binding })
+    Step::working(task.status.phase, Reason::Starting, "stopping the members")
+        .with(TaskAction::Rebind { cluster, binding })
 }
 
 /// For a task whose switch is not in the binding: a user has removed the switch, or deleted the binding.
@@ -114,7 +116,7 @@ pub(super) fn adopt(world: &World, task: &Task) -> Step {
         Goal::Recovery(_) if binding.forced == Some(first) => Stage::Stopping,
         _ => return interrupted(),
     };
-    Step::working(task.status.phase, "Switching", "restarting the members").with(enter(world, &switch, stage))
+    Step::working(task.status.phase, Reason::Switching, "restarting the members").with(enter(world, &switch, stage))
 }
 
 /// Marks the consent of a completed restore as used again, after the binding was deleted and created anew.
@@ -130,11 +132,14 @@ pub(super) fn record_use(world: &World, task: &Task) -> Option<TaskAction> {
 
 pub(super) fn interrupted() -> Step {
     let text = "another task or a deleted ConfigMap has ended this one halfway: check which data the cluster has";
-    Step::failed("Interrupted", text)
+    Step::failed(Reason::Interrupted, text)
 }
 
 pub(super) fn not_needed() -> Step {
-    let progress = Progress::ready("NotNeeded", "a quorum serves, so the recovery has changed nothing");
+    let progress = Progress::ready(
+        Reason::NotNeeded,
+        "a quorum serves, so the recovery has changed nothing",
+    );
     Step::new(TaskPhase::Completed, progress)
 }
 
@@ -240,9 +245,9 @@ pub(super) fn step(world: &World, switch: &Switch) -> Step {
     let is_recovery = matches!(switch.goal, Goal::Recovery(_));
     let working = |text: String| {
         if is_recovery && switch.stage != Stage::Starting {
-            Step::working(TaskPhase::Forcing, "Forcing", text)
+            Step::working(TaskPhase::Forcing, Reason::Forcing, text)
         } else {
-            Step::working(TaskPhase::Switching, "Switching", text)
+            Step::working(TaskPhase::Switching, Reason::Switching, text)
         }
     };
     let act = |action| working("restarting the members".to_owned()).with(action);
@@ -272,7 +277,11 @@ pub(super) fn step(world: &World, switch: &Switch) -> Step {
         return act(restart);
     }
     let first = world.pod_name(switch.first);
-    let failure = if is_recovery { "RecoveryFailed" } else { "RestoreFailed" };
+    let failure = if is_recovery {
+        Reason::RecoveryFailed
+    } else {
+        Reason::RestoreFailed
+    };
     let has_unready_node = !on_unready_nodes(world, remaining(world, old_pods)).is_empty();
     match switch.stage {
         Stage::Stopping if world.tasks.is_switch_overdue || has_unready_node => {
@@ -286,7 +295,7 @@ pub(super) fn step(world: &World, switch: &Switch) -> Step {
         )),
         Stage::Starting if serves_new_data(world, switch) => Step::working(
             TaskPhase::Joining,
-            "Joining",
+            Reason::Joining,
             format!("{first} serves; the other members join it"),
         ),
         Stage::Starting if has_lost_data(world, switch) => Step::failed(
@@ -296,7 +305,7 @@ pub(super) fn step(world: &World, switch: &Switch) -> Step {
         Stage::Starting => working(format!("waits until {first} serves the new data{}", delay(world))),
         Stage::QuorumReturned => not_needed(),
         Stage::Expired => Step::failed(
-            "ConsentExpired",
+            Reason::ConsentExpired,
             format!(
                 "the members did not stop within {CONSENT_MINUTES} minutes, and keep their data. {}",
                 taint_advice(world)

@@ -25,14 +25,7 @@ fn a_healthy_cluster_is_available_and_as_desired() {
         reports(&world, ConditionType::Degraded),
         "False AllServe: all members serve"
     );
-    assert_eq!(
-        reports(&world, ConditionType::EvenMembers),
-        "False OddNumber: 3 members are wanted"
-    );
-    assert_eq!(
-        reports(&world, ConditionType::UnknownMembers),
-        "False AllHavePods: each member has a pod"
-    );
+    assert!(reports(&world, ConditionType::AtRisk).starts_with("False NoKnownRisk"));
 }
 
 #[test]
@@ -98,7 +91,7 @@ fn each_problem_says_what_to_do() {
 #[test]
 fn warnings_name_even_numbers_and_members_without_a_pod() {
     assert_eq!(
-        reports(&healthy(4), ConditionType::EvenMembers),
+        reports(&healthy(4), ConditionType::AtRisk),
         "True EvenNumber: 4 members survive the loss of no more members than 3 do: scale to 3 or 5"
     );
     let stranger = Member {
@@ -106,7 +99,13 @@ fn warnings_name_even_numbers_and_members_without_a_pod() {
         ..member(8)
     };
     let world = healthy(3).with(|world| world.members_mut().push(stranger));
-    assert!(reports(&world, ConditionType::UnknownMembers).contains("'etcdctl member remove ID'"));
+    assert!(reports(&world, ConditionType::AtRisk).contains("'etcdctl member remove ID'"));
+    let both = healthy(4).with(|world| world.pod(2).node = world.pod(0).node.clone());
+    let both = reports(&both, ConditionType::AtRisk);
+    assert!(
+        both.starts_with("True EvenNumber") && both.contains("share Node"),
+        "{both}"
+    );
 }
 
 #[test]
@@ -204,14 +203,13 @@ fn a_pod_that_serves_and_is_no_member_degrades_the_cluster() {
 fn a_node_whose_loss_costs_the_quorum_is_named() {
     let shared = |members| healthy(members).with(|world| world.pod(2).node = world.pod(0).node.clone());
     assert!(
-        reports(&shared(3), ConditionType::SharedNode)
-            .starts_with("True QuorumOnOneNode: kv-0, kv-2 share Node node-0")
+        reports(&shared(3), ConditionType::AtRisk).starts_with("True QuorumOnOneNode: kv-0, kv-2 share Node node-0")
     );
     assert!(reports(&shared(3), ConditionType::Degraded).starts_with("False"));
     let needless = shared(3).with(|world| world.has_free_node = true);
     assert!(reports(&needless, ConditionType::Degraded).starts_with("True QuorumOnOneNode"));
     for world in [shared(5), healthy(3), healthy(1)] {
-        assert!(reports(&world, ConditionType::SharedNode).starts_with("False"));
+        assert!(reports(&world, ConditionType::AtRisk).starts_with("False"));
     }
 }
 

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use quorate_planner::facts::World;
 use quorate_planner::plan::{Action, Plan};
+use quorate_planner::reason::Reason;
 
 use super::model::{Checked, Event, Model, SLOTS};
 use super::users::Disturbance;
@@ -164,12 +165,15 @@ fn check_rest(model: &Model, plan: &Plan) -> Checked {
     let is_whole = !model.has_lost_record && model.quorums(false).len() == 1;
     for update in &plan.updates {
         let may_wait = match update.progress.reason {
-            "ClusterHasData" | "AwaitsConfirmation" | "NoSurvivor" => true,
-            "WaitsForPod" => model.desired < SLOTS,
-            "WaitsForTask" => {
-                plan.updates.iter().any(|other| other.progress.reason != "WaitsForTask") || model.desired == 0
+            Reason::ClusterHasData | Reason::AwaitsConfirmation | Reason::NoSurvivor => true,
+            Reason::WaitsForPod => model.desired < SLOTS,
+            Reason::WaitsForTask => {
+                plan.updates
+                    .iter()
+                    .any(|other| other.progress.reason != Reason::WaitsForTask)
+                    || model.desired == 0
             }
-            "Joining" => !is_whole,
+            Reason::Joining => !is_whole,
             _ => model.desired == 0 && update.progress.message.contains("scaled to zero"),
         };
         if !may_wait {
