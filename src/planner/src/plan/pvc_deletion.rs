@@ -67,7 +67,10 @@ pub(super) fn kept(cluster: &Cluster<'_>) -> Vec<Ordinal> {
 
 /// Whether all desired members have all writes of the history that serves, so that a volume which has left it is needed no more.
 pub fn is_complete(world: &World) -> bool {
-    let is_whole = u32::try_from(world.members().len()) == Ok(world.desired());
+    // The number alone may match while a member above the desired ones stands in for one that is being repaired.
+    let is_desired = |member: &Member| member.ordinal < Some(Ordinal(world.desired()));
+    let members = world.members();
+    let is_whole = u32::try_from(members.len()) == Ok(world.desired()) && members.iter().all(is_desired);
     is_whole && matches!(State::of(world), State::Running(cluster) if cluster.are_all_steady())
 }
 

@@ -67,7 +67,9 @@ impl ModelAction {
                 let is_lost = model_slot.claim == Claim::Lost || has_started && !model_slot.disk.is_readable();
                 let is_right = |other: &u8| *other != ordinal && at.has_right_data(*other);
                 let is_last = at.is_voter(ordinal) && !Model::ordinals().any(|other| is_right(&other));
-                ordinal < at.desired() && !is_lost || is_last
+                let mut others = Model::ordinals().filter(|other| *other != ordinal && at.is_voter(*other));
+                let may_move = model_slot.must_move && at.voters() >= 3 && others.all(|other| at.has_all_writes(other));
+                ordinal < at.desired() && !is_lost && !may_move || is_last
             }
             Self::DeletePod(ordinal) => {
                 let is_needed = at.is_voter(ordinal) && at.is_alive(ordinal) && at.alive() <= majority(at.voters());
@@ -76,7 +78,10 @@ impl ModelAction {
                 is_needed && at.has_majority() && !is_small || leads_others
             }
             Self::DeleteClaim(ordinal) => {
-                model_slot(ordinal).claim != Claim::Lost || matches!(model_slot(ordinal).disk, Disk::Own { .. })
+                let has_copy = Model::ordinals().any(|other| at.has_all_writes(other));
+                let is_vacated = model_slot(ordinal).must_move && has_copy;
+                model_slot(ordinal).claim != Claim::Lost && !is_vacated
+                    || matches!(model_slot(ordinal).disk, Disk::Own { .. })
             }
             Self::DiscardClaim(ordinal) => {
                 let has_copy = Model::ordinals().any(|other| at.has_right_data(other));
@@ -116,7 +121,10 @@ impl ModelAction {
             | Self::Disarm(ordinal)
             | Self::MoveLeader { to: ordinal, .. } => after.rows[ordinal as usize].is_some(),
             Self::DeletePod(ordinal) => after.model_slots[ordinal as usize].pod != Pod::Absent,
-            Self::DeleteClaim(ordinal) => after.model_slots[ordinal as usize].claim == Claim::Lost,
+            Self::DeleteClaim(ordinal) => {
+                let model_slot = &after.model_slots[ordinal as usize];
+                model_slot.claim == Claim::Lost || model_slot.must_move
+            }
             Self::MarkClaim(ordinal, _) => after.model_slots[ordinal as usize].claim != Claim::Absent,
             Self::DiscardClaim(ordinal) => after.model_slots[ordinal as usize].mark == Some(Mark::Present),
             Self::Scale { .. } => (before.replicas, before.owner) == (after.replicas, after.owner),
@@ -138,12 +146,17 @@ impl ModelAction {
                 next.replicate();
             }
             Self::DeletePod(ordinal) => {
-                let pod = &mut next.model_slots[ordinal as usize].pod;
+                let ModelSlot { pod, is_deleting, .. } = &mut next.model_slots[ordinal as usize];
                 *pod = match *pod {
+                    // It ends when its Node is back, and holds no member until then.
+                    Pod::PoweredOff if *is_deleting => Pod::Absent,
                     Pod::Running => Pod::Stopping,
                     Pod::Pending => Pod::Absent,
                     Pod::Absent | Pod::PoweredOff | Pod::Stopping => return None,
                 };
+            }
+            Self::DeleteClaim(ordinal) if model.model_slots[ordinal as usize].must_move => {
+                next.model_slots[ordinal as usize].is_deleting = true;
             }
             Self::DeleteClaim(ordinal) => {
                 let model_slot = &mut next.model_slots[ordinal as usize];

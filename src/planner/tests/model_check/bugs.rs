@@ -1,6 +1,6 @@
 //! Controllers with a bug. The search must find each of them, or it proves nothing.
 
-use quorate_planner::facts::{MemberState, Membership, Ordinal, Owner, Serving, World};
+use quorate_planner::facts::{Alarm, MemberState, Membership, Ordinal, Owner, Serving, World};
 use quorate_planner::plan::{Action, decide};
 
 use crate::rules::{REAL, Rules};
@@ -206,3 +206,59 @@ fn delete_unbound(world: &World) -> Option<Action> {
         })
     })
 }
+
+/// Like [`DISASTER_BUGS`], for moves and for [`crate::promises`].
+pub const PROMISE_BUGS: [(&str, Rules, &str); 5] = [
+    (
+        "a quorum is enough to be ready",
+        Rules {
+            is_ready: |world| world.history.is_some(),
+            ..REAL
+        },
+        "it is ready while",
+    ),
+    (
+        "a full member goes unnoticed",
+        Rules {
+            is_ready: |world| {
+                let mut world = world.clone();
+                world.alarms.retain(|alarm| !matches!(alarm, Alarm::Full(_)));
+                (REAL.is_ready)(&world)
+            },
+            ..REAL
+        },
+        "refuses writes",
+    ),
+    (
+        "a free Node goes unnoticed",
+        Rules {
+            is_ready: |world| {
+                (REAL.is_ready)(&World {
+                    has_free_node: false,
+                    ..world.clone()
+                })
+            },
+            ..REAL
+        },
+        "one Node holds the quorum",
+    ),
+    (
+        "a quorum is enough to release a volume",
+        Rules {
+            may_release: |world| world.history.is_some(),
+            ..REAL
+        },
+        "a volume is released",
+    ),
+    (
+        "a move begins with the claim",
+        Rules {
+            decide: |world| match decide(world)? {
+                Action::MarkClaim { ordinal, uid, .. } => Some(Action::DeleteClaim { ordinal, uid }),
+                action => Some(action),
+            },
+            ..REAL
+        },
+        "or that holds a member",
+    ),
+];

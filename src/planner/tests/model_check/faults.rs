@@ -8,6 +8,8 @@ pub enum Fault {
     Scale(u8),
     /// The user changes the template of the pods.
     NewTemplate,
+    /// The user asks for a new volume, as with a new storage class.
+    RequestMove(u8),
     /// The process crashes, or the user deletes the pod by force.
     Kill(u8),
     /// The Node of the pod has no power for some time.
@@ -31,6 +33,7 @@ impl Fault {
         let scales = (0..=MAX as u8).map(Self::Scale);
         let each = Model::ordinals().flat_map(|ordinal| {
             [
+                Self::RequestMove(ordinal),
                 Self::Kill(ordinal),
                 Self::PoweredOff(ordinal),
                 Self::Wipe(ordinal),
@@ -66,6 +69,10 @@ impl Fault {
                 {
                     model_slot.is_current = false;
                 }
+            }
+            Self::RequestMove(ordinal) => {
+                let model_slot = &mut next.model_slots[ordinal as usize];
+                (model_slot.claim == Claim::Bound && !model_slot.must_move).then(|| model_slot.must_move = true)?;
             }
             Self::Lag(ordinal) => {
                 let is_follower = model.is_voter(ordinal) && model.leader != Some(ordinal);

@@ -3,6 +3,7 @@
 //! * [`model`] — the cluster, and what it does by itself; [`faults`] — faults of users, Nodes and disks;
 //! * [`observer`] — the controller's view of it; [`actions`] — the effects of actions, and the forbidden ones;
 //! * [`disasters`] — reinstallations, forced starts and lost volumes; [`rules`] — the decisions under test;
+//! * [`promises`] — what readiness and the release of a volume imply;
 //! * [`search`] — visits all states; [`bugs`] — controllers that it must convict;
 //! * [`tasks`] — the same for restores and recoveries.
 
@@ -14,13 +15,14 @@ mod disasters;
 mod faults;
 mod model;
 mod observer;
+mod promises;
 mod rules;
 mod search;
 mod tasks;
 
 use std::time::Instant;
 
-use bugs::{BUGS, DISASTER_BUGS};
+use bugs::{BUGS, DISASTER_BUGS, PROMISE_BUGS};
 use model::{Model, Owner};
 use rules::{REAL, Rules};
 use search::{FaultBudget, Search};
@@ -37,6 +39,7 @@ fn fault_budget(scales: u8, faults: u8, late: u8) -> FaultBudget {
         faults,
         late,
         disasters: 0,
+        moves: 0,
     }
 }
 
@@ -45,6 +48,10 @@ fn disasters(disasters: u8, fault_budget: FaultBudget) -> FaultBudget {
         disasters,
         ..fault_budget
     }
+}
+
+fn moves(moves: u8, fault_budget: FaultBudget) -> FaultBudget {
+    FaultBudget { moves, ..fault_budget }
 }
 
 fn check(founders: u8, owner: Owner, fault_budget: FaultBudget) {
@@ -86,6 +93,14 @@ fn no_disaster_deletes_the_last_copy_or_founds_a_second_cluster() {
         check(founders, owner, disasters(1, fault_budget(1, 0, 0)));
     }
     check(3, owned(1), disasters(2, fault_budget(0, 0, 0)));
+}
+
+#[test]
+fn a_move_never_gives_up_the_only_copy() {
+    check(3, owned(3), moves(3, fault_budget(0, 0, 0)));
+    check(3, owned(3), moves(1, fault_budget(0, 1, 0)));
+    check(3, owned(3), moves(1, fault_budget(0, 0, 1)));
+    check(1, owned(1), moves(1, fault_budget(0, 1, 0)));
 }
 
 /// `tests/run --long` sets the variable.
@@ -144,6 +159,15 @@ fn each_planted_bug_in_deleting_or_founding_is_found() {
             .find_map(search)
             .unwrap_or_else(|| panic!("not found: {name}"));
         println!("{name}: {:.200}\n{}", found.what, found.trace);
+        assert!(found.what.contains(expected), "{name}: found {:.300}", found.what);
+    }
+}
+
+#[test]
+fn each_planted_bug_in_readiness_and_moves_is_found() {
+    for (name, rules, expected) in PROMISE_BUGS {
+        let searched = Search::new(rules).run(Model::new(3, owned(3)), moves(1, fault_budget(0, 1, 0)));
+        let found = searched.err().unwrap_or_else(|| panic!("not found: {name}"));
         assert!(found.what.contains(expected), "{name}: found {:.300}", found.what);
     }
 }

@@ -43,6 +43,10 @@ pub struct ModelSlot {
     pub mark: Option<Mark>,
     /// The claim is an owner of the binding.
     pub owns_binding: bool,
+    /// The user has asked for a new volume.
+    pub must_move: bool,
+    /// The claim is deleted, and stays while a pod uses it.
+    pub is_deleting: bool,
 }
 
 /// The history in which the controller has marked a claim for deletion.
@@ -164,6 +168,8 @@ impl ModelSlot {
         disk: Disk::Empty,
         mark: None,
         owns_binding: false,
+        must_move: false,
+        is_deleting: false,
     };
 
     pub fn runs(&self) -> bool {
@@ -233,6 +239,11 @@ impl Model {
         let model_slot = &self.model_slots[ordinal as usize];
         let is_right = model_slot.disk.is_readable() && !model_slot.disk.differs();
         self.is_voter(ordinal) && model_slot.claim == Claim::Bound && is_right
+    }
+
+    /// Whether a voter runs, and has all acknowledged writes.
+    pub fn has_all_writes(&self, ordinal: u8) -> bool {
+        self.is_voter(ordinal) && self.is_alive(ordinal) && self.model_slots[ordinal as usize].disk == Disk::good(true)
     }
 
     /// Whether too few volumes are left for a quorum, or none with the right data. Then the cluster can't come back by
@@ -340,6 +351,13 @@ impl Model {
         let is_desired = ordinal < self.replicas;
         let model_slot = &mut self.model_slots[ordinal as usize];
         match (model_slot.pod, is_desired) {
+            (pod @ (Pod::Absent | Pod::Pending), _) if model_slot.is_deleting => {
+                *model_slot = ModelSlot {
+                    pod,
+                    is_current: model_slot.is_current,
+                    ..ModelSlot::NONE
+                };
+            }
             (Pod::Absent, true) => {
                 if model_slot.claim == Claim::Absent {
                     model_slot.claim = Claim::Bound;

@@ -144,22 +144,29 @@ impl Observer {
             problem: None,
             is_stuck: !has_node,
             has_crashed: false,
+            unready_sidecar: None,
             leader_priority: LeaderPriority::default(),
         })
     }
 
     fn claim(&self, kube: &Model, ordinal: u8) -> Option<Claim> {
-        let ModelSlot { claim, mark, .. } = kube.model_slots[ordinal as usize];
+        let ModelSlot {
+            claim,
+            mark,
+            must_move,
+            is_deleting,
+            ..
+        } = kube.model_slots[ordinal as usize];
         (claim != model::Claim::Absent).then(|| Claim {
             uid: self.uids[ordinal as usize].clone(),
-            is_deleting: false,
+            is_deleting,
             is_lost: match claim {
                 model::Claim::Away => (self.is_node_lost)(Duration::from_secs(20)),
                 model::Claim::Lost => (self.is_node_lost)(Duration::from_secs(600)),
                 model::Claim::Absent | model::Claim::Bound => false,
             },
             is_inherited: false,
-            must_move: false,
+            must_move,
             leaves: mark.map(|mark| match mark {
                 Mark::Present => self.present.clone(),
                 Mark::Earlier => self.earlier.clone(),
@@ -197,6 +204,7 @@ impl Observer {
 pub fn objects_are_same(one: &Model, other: &Model) -> bool {
     let model_slot = |(one, other): (&ModelSlot, &ModelSlot)| {
         (one.pod, one.claim, one.is_current) == (other.pod, other.claim, other.is_current)
+            && (one.must_move, one.is_deleting) == (other.must_move, other.is_deleting)
     };
     let set = |model: &Model| (model.replicas, model.owner, model.is_bound);
     set(one) == set(other) && one.model_slots.iter().zip(&other.model_slots).all(model_slot)

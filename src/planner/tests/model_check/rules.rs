@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_planner::facts::{Ordinal, World};
-use quorate_planner::plan::{self, Action};
+use quorate_planner::plan::{self, Action, ConditionType};
 use quorate_planner::volumes;
 
 #[derive(Clone, Copy)]
@@ -15,6 +15,10 @@ pub struct Rules {
     pub is_node_lost: fn(Duration) -> bool,
     /// The claims own the binding. The tests against the API check that the controller makes it so.
     pub claims_own_binding: bool,
+    /// For a cluster in which the controller has nothing to do.
+    pub is_ready: fn(&World) -> bool,
+    /// Whether a retained volume without a claim may be deleted.
+    pub may_release: fn(&World) -> bool,
 }
 
 pub const REAL: Rules = Rules {
@@ -22,4 +26,17 @@ pub const REAL: Rules = Rules {
     founders: volumes::founders,
     is_node_lost: volumes::is_node_lost,
     claims_own_binding: true,
+    is_ready,
+    may_release: plan::is_complete,
 };
+
+/// The planner's part of the condition `Ready`.
+fn is_ready(world: &World) -> bool {
+    plan::conditions(world, None)
+        .iter()
+        .all(|condition| match condition.kind {
+            ConditionType::Available => condition.is_true,
+            ConditionType::Progressing | ConditionType::Degraded => !condition.is_true,
+            ConditionType::AtRisk => true,
+        })
+}

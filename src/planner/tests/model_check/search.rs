@@ -15,6 +15,7 @@ use crate::disasters::Disaster;
 use crate::faults::Fault;
 use crate::model::{Claim, Mark, Model, Move, Owner, Pod};
 use crate::observer::{self, BlindSpot, Observer};
+use crate::promises;
 use crate::rules::Rules;
 
 /// No fair run needs more rounds.
@@ -30,6 +31,8 @@ pub struct FaultBudget {
     /// Requests that arrive late.
     pub late: u8,
     pub disasters: u8,
+    /// Requests for a new volume.
+    pub moves: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -170,16 +173,21 @@ impl Search {
             return Err("voters without an acknowledged write can elect a leader".to_owned());
         }
         self.check_fair_run(model)?;
-        let wants = self.decide(&model, &model, BlindSpot::default());
+        let world = self.observer.observe(&model, &model, BlindSpot::default());
+        let wants = (self.rules.decide)(&world).map(ModelAction::from);
+        promises::check(&self.rules, &model, &world, wants.is_none())?;
         for step in model.moves() {
             if let Some(next) = model.after(step) {
                 self.change(state, wants, Change::Move(step), next, fault_budget)?;
             }
         }
         for fault in Fault::all() {
-            let is_scale = matches!(fault, Fault::Scale(_) | Fault::NewTemplate);
             let mut left = fault_budget;
-            let kind = if is_scale { &mut left.scales } else { &mut left.faults };
+            let kind = match fault {
+                Fault::Scale(_) | Fault::NewTemplate => &mut left.scales,
+                Fault::RequestMove(_) => &mut left.moves,
+                _ => &mut left.faults,
+            };
             let Some(less) = kind.checked_sub(1) else { continue };
             *kind = less;
             if let Some(next) = fault.inject(&model) {
@@ -410,6 +418,8 @@ fn is_as_desired(model: &Model) -> Result<(), &'static str> {
         Err("too many members")
     } else if model.replicas != desired || pods != desired as usize || !is_users {
         Err("too many pods")
+    } else if desired >= 3 && model.model_slots.iter().any(|model_slot| model_slot.must_move) {
+        Err("a member that has not moved")
     } else if model
         .model_slots
         .iter()

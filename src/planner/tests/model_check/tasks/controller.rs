@@ -131,6 +131,7 @@ impl Model {
                 problem: None,
                 is_stuck: !slot.runs(),
                 has_crashed: !slot.runs(),
+                unready_sidecar: None,
                 leader_priority: facts::LeaderPriority::default(),
             }),
             claim: Some(Claim {
