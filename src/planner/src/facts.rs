@@ -142,6 +142,8 @@ pub struct Pod {
     pub is_stuck: bool,
     /// Its container has exited, and does not run again yet.
     pub has_crashed: bool,
+    /// Another container that is not ready, so that the Service sends the member no clients.
+    pub unready_sidecar: Option<Arc<str>>,
     pub leader_priority: LeaderPriority,
 }
 
@@ -181,7 +183,7 @@ pub struct Claim {
     pub is_lost: bool,
     /// It is older than the StatefulSet, so an earlier installation may have left data in it.
     pub is_inherited: bool,
-    /// It has the annotation `quorate.io/move`, so its member is to get a new volume.
+    /// It has the annotation `quorate.io/move` or an old storage class, so its member is to get a new volume.
     pub must_move: bool,
     /// The history from which the controller removes its member
     /// ([`Action::MarkClaim`](crate::plan::Action::MarkClaim)).

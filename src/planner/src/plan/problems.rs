@@ -170,7 +170,10 @@ fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
                             members serve, delete the pod, and the controller replaces the member";
                 Some((Reason::ClaimDeleted, text.to_owned()))
             }
-            _ => None,
+            _ => pod.unready_sidecar.as_ref().map(|name| {
+                let text = format!("gets no clients from the Service, because its container {name} is not ready");
+                (Reason::PodNotRunning, text)
+            }),
         },
     }
 }

@@ -35,7 +35,8 @@ pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
     });
     // Without knowing who leads, the wrong one could be next.
     let leader = cluster.leader?;
-    let order = |member: &Member| (member.id == leader, cluster.is_steady(member));
+    let is_whole = |member: &Member| cluster.is_steady(member) && cluster.slot(member).is_none_or(sidecars_are_ready);
+    let order = |member: &Member| (member.id == leader, is_whole(member));
     let (member, delete) = voters.min_by_key(|(member, _)| order(member))?;
     if !cluster.is_full(member) && full_with_new_template(cluster).is_some() {
         return None;
@@ -80,7 +81,11 @@ fn last_has_caught_up(cluster: &Cluster<'_>) -> bool {
             .is_some_and(|pod| !pod.is_current && !pod.is_stopping())
     };
     let mut voters = cluster.desired().filter(|(member, ..)| !member.is_learner);
-    voters.all(|(member, _, slot)| is_old(slot) || cluster.is_steady(member))
+    voters.all(|(member, _, slot)| is_old(slot) || cluster.is_steady(member) && sidecars_are_ready(slot))
+}
+
+fn sidecars_are_ready(slot: &Slot) -> bool {
+    slot.pod.as_ref().is_none_or(|pod| pod.unready_sidecar.is_none())
 }
 
 fn delete(ordinal: Ordinal, pod: &Pod) -> Action {

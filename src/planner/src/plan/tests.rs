@@ -61,6 +61,7 @@ fn slot(ordinal: u32, member_state: MemberState) -> Slot {
             problem: None,
             is_stuck: false,
             has_crashed: false,
+            unready_sidecar: None,
             leader_priority: LeaderPriority::default(),
         }),
         claim: Some(Claim {

@@ -73,14 +73,20 @@ fn wait_for_rollout(world: &World, phase: TaskPhase) -> Option<Step> {
     let slots = world.slots.range(..Ordinal(world.desired()));
     let pods = slots.filter_map(|(_, slot)| Some((slot.pod.as_ref()?, &slot.member_state)));
     let has_old_pod = pods.clone().any(|(pod, _)| !pod.is_current && !pod.is_down());
+    // One pod that serves does not prove that the Nodes have room for all.
+    let is_unfinished = pods
+        .clone()
+        .any(|(pod, _)| !pod.is_current && !pod.is_down() && pod.unready_node().is_none());
     let mut current = pods.filter(|(pod, _)| pod.is_current);
     let is_doubtful = match world.table {
-        Membership::Confirmed { .. } => !current.any(|(_, state)| matches!(state, MemberState::Serving(_))),
+        Membership::Confirmed { .. } => {
+            is_unfinished || !current.any(|(_, state)| matches!(state, MemberState::Serving(_)))
+        }
         // Without a quorum, no rollout would try the template.
         _ => current.any(|(pod, _)| pod.has_crashed),
     };
-    let text = "waits until a pod serves with the newest template, because all pods would restart with it. If none does, \
-                revert the last change";
+    let text = "waits for the rollout, because all pods would restart with the newest template. If it is stuck, revert the \
+                last change, or delete the old pods";
     (has_old_pod && is_doubtful).then(|| Step::working(phase, Reason::WaitsForPod, text))
 }
 
@@ -163,6 +169,7 @@ fn stage(
             *cluster
         }
     };
+    let has_node = self::pod(world, pod).is_some_and(|pod| pod.node.is_some());
     let awaited = match verdict {
         Verdict::MayFill { unknown } if !unknown.is_empty() => {
             format!(
@@ -171,6 +178,10 @@ fn stage(
             )
         }
         Verdict::Unverified => "a pod reports the data that are to be replaced".to_owned(),
+        // A rollout may have ended with this pod, and it is to be the first member.
+        _ if matches!(world.table, Membership::Confirmed { .. }) && !has_node => {
+            format!("{} has a Node", world.pod_name(pod))
+        }
         _ => {
             // Again, because the template may have changed during the staging.
             let waiting = wait_for_rollout(world, Staging);

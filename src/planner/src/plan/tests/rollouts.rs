@@ -154,3 +154,10 @@ fn a_sole_member_whose_claim_is_deleted_is_not_evicted() {
     });
     assert_eq!(decide(&world), Some(Action::SetMinAvailable(1)));
 }
+
+#[test]
+fn a_rollout_stops_at_a_sidecar_that_is_not_ready_and_later_begins_there() {
+    let broken = old(3).with(|world| world.pod(1).unready_sidecar = Some("proxy".into()));
+    assert_eq!(decide(&renewed(broken.clone(), &[1])), None);
+    assert_eq!(decide(&broken), delete_pod(1));
+}

@@ -148,15 +148,26 @@ fn a_restore_switches_only_if_all_pods_can_restart() {
         is_unschedulable: false,
     });
     let switches = |world: &World| matches!(decide(world), Some(Action::Task(TaskAction::Rebind { .. })));
-    world.pod(0).is_current = false;
-    world.pod(1).is_current = false;
     assert!(switches(&world));
+
+    assert!(
+        !switches(&world.clone().with(|world| world.pod(0).node = None)),
+        "the first member could not start"
+    );
 
     let mut doomed = world.clone();
     doomed.slot(1).claim.as_mut().unwrap().is_deleting = true;
     assert!(
         !switches(&doomed),
         "the switch would delete the data that it promises to keep"
+    );
+
+    world.pod(0).is_current = false;
+    world.pod(1).is_current = false;
+    assert_eq!(
+        decide(&world),
+        delete_pod(1),
+        "the Nodes may have room for only one new pod"
     );
 
     let mut unschedulable = world.clone().reports(2, MemberState::Unresponsive);
