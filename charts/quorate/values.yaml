@@ -50,6 +50,7 @@ clusterDomain: cluster.local
 ipv6: false
 
 # How pods are replaced after a change. Empty: keep the StatefulSet's strategy, initially RollingUpdate.
+# From Kubernetes 1.37 on, an upgrade then chooses OnDelete if the controller manages the release.
 # RollingUpdate: Kubernetes replaces them, and Helm can wait for that.
 # OnDelete: the Quorate controller replaces them, the leader last, or you delete them one by one.
 updateStrategy: ""
@@ -83,6 +84,9 @@ storage:
   initialSize: ""
   # Fixed at installation. Empty: the default storage class.
   className: ""
+  # For the claims. Fixed at installation.
+  labels: {}
+  annotations: {}
 
 # Copies all v3 keys from a running etcd at installation, before the client Service is created. For example
 # https://old-etcd:2379, or several comma-separated URLs.
@@ -143,6 +147,12 @@ priorityClassName: ""
 # Also for the pods of Jobs and backups.
 podAnnotations: {}
 podLabels: {}
+# Labels for all objects, except for the claims, which get storage.labels.
+commonLabels: {}
+# Merged into the members' pod template, as by `kubectl patch`: for a service account, sidecars, spread constraints and the
+# like. The member's container is called quorate. The pods of Jobs get the labels, annotations, security contexts, DNS settings
+# and choice of nodes, and the service account unless they need rights of their own.
+podTemplate: {}
 
 podSecurityContext:
   # Leaves out the IDs and the SELinux level, because the platform assigns them, as OpenShift does.

@@ -27,6 +27,15 @@ fn a_real_server_accepts_charts_and_samples() {
     upgrade::old_volumes_count_among_the_founders(&server);
     subchart::an_existing_release_keeps_its_names(&server);
     manifests::samples_are_valid(&server);
+    upgrade::no_upgrade_restarts_a_pod_whose_claim_is_deleted(&server);
+}
+
+#[test]
+fn a_server_that_replaces_unready_pods_at_once_leaves_rollouts_to_the_controller() {
+    let Some(server) = Server::start_with(&["--feature-gates=MaxUnavailableStatefulSet=true"]) else {
+        return;
+    };
+    upgrade::the_controller_takes_over_rollouts_that_could_spread(&server);
 }
 
 /// Ends the server when the pipe is closed, which the kernel does even if the test process is killed.
@@ -42,6 +51,10 @@ pub struct Server {
 impl Server {
     /// `None` if kube-apiserver or Helm is not installed.
     pub fn start() -> Option<Self> {
+        Self::start_with(&[])
+    }
+
+    fn start_with(flags: &[&str]) -> Option<Self> {
         let program = require(tools::KUBE_APISERVER)?;
         require(tools::HELM)?;
         let dir = tempfile::tempdir().unwrap();
@@ -71,6 +84,7 @@ impl Server {
             .arg("--service-cluster-ip-range=10.96.0.0/16")
             .arg(format!("--token-auth-file={}", tokens.display()))
             .arg("--authorization-mode=RBAC")
+            .args(flags)
             .stdin(Stdio::piped())
             .stdout(log.try_clone().unwrap())
             .stderr(log)

@@ -163,6 +163,7 @@ fn refuses_to_change_what_is_fixed(server: &Server) {
         (r#"storage.size="7Gi""#, "volumes can't shrink: set storage.size to 8Gi"),
         ("replicaCount=1", "would leave no quorum"),
         (r#"storage.className="fast""#, "storage.className is fixed"),
+        (r#"storage.annotations={"a":"b"}"#, "storage.annotations are fixed"),
         ("founders=5", "3 members have founded this cluster"),
         (
             r#"clients.mode="plaintext""#,
@@ -254,4 +255,42 @@ pub fn old_volumes_count_among_the_founders(server: &Server) {
         .request("DELETE", &format!("{claims}/data-again-2"), None)
         .unwrap();
     assert_eq!(founders("install"), 1, "a fresh start");
+}
+
+/// The server has the feature gate that Kubernetes 1.37 turns on.
+pub fn the_controller_takes_over_rollouts_that_could_spread(server: &Server) {
+    let upgrade = |values: &[&str]| {
+        server.helm("upgrade", "spread", &QUORATE.path(), values).unwrap();
+        server.get(&members("spread")).at("/spec/updateStrategy").clone()
+    };
+    server.helm("install", "spread", &QUORATE.path(), &[]).unwrap();
+    for _ in 0..2 {
+        assert_eq!(
+            upgrade(&[])["type"],
+            "RollingUpdate",
+            "nothing else would replace the pods"
+        );
+    }
+    assert!(server.notes("spread").contains("replaces all pods at once"));
+    let status = json!({ "metadata": { "annotations": { "quorate.io/status": "AsWanted" } } });
+    server.patch(&members("spread"), "quorate-controller", &status);
+    assert_eq!(upgrade(&[r#"updateStrategy="RollingUpdate""#])["type"], "RollingUpdate");
+    assert_eq!(upgrade(&[]), json!({ "type": "OnDelete" }));
+}
+
+pub fn no_upgrade_restarts_a_pod_whose_claim_is_deleted(server: &Server) {
+    let values = [r#"storage={"labels":{"a":"b"},"annotations":{"c":"d"}}"#];
+    server.helm("install", "doomed", &QUORATE.path(), &values).unwrap();
+    let claims = "/api/v1/namespaces/prod/persistentvolumeclaims";
+    let claim = json!({
+        "metadata": { "name": "data-doomed-0", "finalizers": ["kubernetes.io/pvc-protection"] },
+        "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "8Gi" } } },
+    });
+    server.request("POST", claims, Some(&claim)).unwrap();
+    server.helm("upgrade", "doomed", &QUORATE.path(), &values).unwrap();
+    server
+        .request("DELETE", &format!("{claims}/data-doomed-0"), None)
+        .unwrap();
+    let message = server.helm("upgrade", "doomed", &QUORATE.path(), &values).unwrap_err();
+    assert!(message.contains("data-doomed-0 are being deleted"), "{message}");
 }

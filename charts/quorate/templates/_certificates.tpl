@@ -35,6 +35,9 @@ template:
           - --endpoints={{ include "quorate.endpoints" . }}
           - --label=app.kubernetes.io/name=quorate
           - --label=app.kubernetes.io/instance={{ $name }}
+          {{- range $key, $value := .Values.commonLabels }}
+          - {{ printf "--label=%s=%s" $key $value | quote }}
+          {{- end }}
         {{- if hasSuffix "-certificates" $account }}
         env:
           - { name: JOB_ROLE_BINDING, value: {{ $account }} }

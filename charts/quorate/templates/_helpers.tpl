@@ -38,6 +38,14 @@ app.kubernetes.io/instance: {{ include "quorate.name" . }}
 {{- define "quorate.labels" -}}
 {{ include "quorate.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{/* For the Secrets of cert-manager, which are no part of the release. */}}
+{{- define "quorate.secretLabels" -}}
+{{ include "quorate.overridden" (list (include "quorate.selector" .) .Values.commonLabels) }}
 {{- end -}}
 
 {{- define "quorate.image" -}}
@@ -52,6 +60,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/* The fields that all pods of the chart share. */}}
 {{- define "quorate.podBasics" -}}
+{{- $shared := pick (.Values.podTemplate.spec | default dict) "securityContext" "imagePullSecrets" "nodeSelector" "tolerations" "runtimeClassName" "schedulerName" "hostUsers" "hostAliases" "dnsPolicy" "dnsConfig" -}}
+{{- include "quorate.overridden" (list (include "quorate.podDefaults" .) $shared) -}}
+{{- end -}}
+
+{{- define "quorate.podDefaults" -}}
 enableServiceLinks: false
 securityContext: {{- include "quorate.podSecurity" . | nindent 2 }}
 {{- $secrets := .Values.imagePullSecrets -}}
@@ -73,8 +86,13 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- define "quorate.podMetadata" -}}
 {{- $top := index . 0 -}}
 {{- $own := dict "app.kubernetes.io/name" (index . 1) "app.kubernetes.io/instance" (include "quorate.name" $top) -}}
-labels: {{- merge $own $top.Values.podLabels | toYaml | nindent 2 }}
-{{- with $top.Values.podAnnotations }}
+{{- $override := $top.Values.podTemplate.metadata | default dict -}}
+{{- $labels := dict -}}
+{{- range list $top.Values.commonLabels $top.Values.podLabels $override.labels $own }}{{ include "quorate.merge" (list $labels .) }}{{ end -}}
+{{- $annotations := dict -}}
+{{- range list $top.Values.podAnnotations $override.annotations }}{{ include "quorate.merge" (list $annotations .) }}{{ end -}}
+labels: {{- toYaml $labels | nindent 2 }}
+{{- with $annotations }}
 annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
@@ -173,6 +191,14 @@ argocd.argoproj.io/sync-options: Prune=false,Delete=false
 {{- end -}}
 
 {{- define "quorate.containerSecurity" -}}
+{{- $override := dict -}}
+{{- range dig "spec" "containers" list .Values.podTemplate -}}
+{{- if eq (.name | default "") "quorate" }}{{ $override = .securityContext }}{{ end -}}
+{{- end -}}
+{{- include "quorate.overridden" (list (include "quorate.containerDefaults" .) $override) -}}
+{{- end -}}
+
+{{- define "quorate.containerDefaults" -}}
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 capabilities:

@@ -61,15 +61,26 @@ can't found a second cluster beside it.
 {{- end -}}
 {{- end -}}
 
-{{/* The value, or else what the StatefulSet has. Without a cluster to look at, Kubernetes' default applies. */}}
+{{/*
+The value, or else what the StatefulSet has. Without a cluster to look at, Kubernetes' default applies.
+
+Where a rolling update has maxUnavailable, as from Kubernetes 1.37 on, it replaces all unready pods at once. No member is ready
+without a quorum, so one fault during a stuck upgrade would give all of them the bad template. The controller therefore takes
+over, if it manages the release. That waits until Helm has set the field, because it can't remove it otherwise.
+*/}}
 {{- define "quorate.updateStrategy" -}}
-{{- $live := dig "spec" "updateStrategy" dict (include "quorate.live" . | fromJson) -}}
+{{- $set := include "quorate.live" . | fromJson -}}
+{{- $live := dig "spec" "updateStrategy" dict $set -}}
 {{- $isOffline := empty (lookup "apps/v1" "StatefulSet" .Release.Namespace "") -}}
-{{- $type := .Values.updateStrategy | default $live.type | default (ternary "" "RollingUpdate" $isOffline) -}}
+{{- $hasController := dig "metadata" "annotations" "quorate.io/status" "" $set -}}
+{{- $canSpread := dig "metadata" "managedFields" list $set | toJson | contains "f:maxUnavailable" -}}
+{{- $type := .Values.updateStrategy | default (and $hasController $canSpread "OnDelete") | default $live.type | default (ternary "" "RollingUpdate" $isOffline) -}}
 {{- if eq $type "RollingUpdate" -}}
+{{- $default := dict "partition" 0 -}}
+{{- if semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version }}{{ $_ := set $default "maxUnavailable" 1 }}{{ end -}}
 type: RollingUpdate
 # The default. Helm can't remove it for OnDelete unless it has set it.
-rollingUpdate: {{ $live.rollingUpdate | default (dict "partition" 0) | toJson }}
+rollingUpdate: {{ $live.rollingUpdate | default $default | toJson }}
 {{- else if eq $type "OnDelete" -}}
 type: OnDelete
 rollingUpdate: null
@@ -109,6 +120,21 @@ storageClassName: {{ . | quote }}
 resources:
   requests:
     storage: {{ $size | quote }}
+{{- end -}}
+
+{{/* The labels and annotations of the claim template, which Kubernetes refuses to change too. */}}
+{{- define "quorate.claimMetadata" -}}
+{{- $selector := include "quorate.selector" . -}}
+{{- $labels := include "quorate.overridden" (list $selector (omit .Values.storage.labels "app.kubernetes.io/name" "app.kubernetes.io/instance")) -}}
+{{- range dig "spec" "volumeClaimTemplates" list (include "quorate.live" . | fromJson) -}}
+{{- if not (and (deepEqual .metadata.labels (fromYaml $labels)) (eq (.metadata.annotations | default dict | toJson) (toJson $.Values.storage.annotations))) -}}
+{{- fail "storage.labels and storage.annotations are fixed at the installation: leave them, and change the claims with kubectl" -}}
+{{- end -}}
+{{- end -}}
+labels: {{- $labels | nindent 2 }}
+{{- with .Values.storage.annotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- end -}}
 
 {{/* A Service that a hook has created is in no earlier manifest, so a rollback would delete it. */}}

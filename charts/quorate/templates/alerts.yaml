@@ -5,11 +5,7 @@ kind: PrometheusRule
 metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "quorate.labels" . | nindent 4 }}
-    {{- with .Values.alerts.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "quorate.overridden" (list (include "quorate.labels" .) .Values.alerts.labels) | nindent 4 }}
 spec:
   {{- $rules := .Files.Get "files/alerts.yaml" | replace "@MEMBERS@" `namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"` }}
   {{- $rules = replace "docs/runbook.md" (.Values.alerts.runbookUrl | default "docs/runbook.md") $rules }}

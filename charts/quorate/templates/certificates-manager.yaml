@@ -23,7 +23,7 @@ spec:
   commonName: {{ $name }}-ca
   secretName: {{ $name }}-ca
   secretTemplate:
-    labels: {{- include "quorate.selector" . | nindent 6 }}
+    labels: {{- include "quorate.secretLabels" . | nindent 6 }}
     annotations: {{- include "quorate.keepAnnotations" . | nindent 6 }}
   duration: 87600h
   # A CA with another key would not vouch for the certificates in use.
@@ -63,7 +63,7 @@ metadata:
 spec:
   secretName: {{ $name }}-{{ $role }}
   secretTemplate:
-    labels: {{- include "quorate.selector" $ | nindent 6 }}
+    labels: {{- include "quorate.secretLabels" $ | nindent 6 }}
     annotations: {{- include "quorate.keepAnnotations" $ | nindent 6 }}
   duration: {{ include "quorate.hours" $.Values.tls.lifetime }}
   privateKey: { algorithm: ECDSA, size: 256 }

@@ -4,11 +4,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "quorate.name" . }}-dashboard
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "quorate.labels" . | nindent 4 }}
-    {{- with .Values.dashboard.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "quorate.overridden" (list (include "quorate.labels" .) .Values.dashboard.labels) | nindent 4 }}
 data:
   {{- /* Grafana needs another file name and uid for each copy. */}}
   {{- $id := printf "%s/%s" .Release.Namespace (include "quorate.name" .) }}

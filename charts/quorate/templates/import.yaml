@@ -23,6 +23,9 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
+      {{- with dig "spec" "serviceAccountName" "" .Values.podTemplate }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       {{- include "quorate.podBasics" . | nindent 6 }}
       containers:
         - name: import

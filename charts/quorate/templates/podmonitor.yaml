@@ -4,11 +4,7 @@ kind: PodMonitor
 metadata:
   name: {{ include "quorate.name" . }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "quorate.labels" . | nindent 4 }}
-    {{- with .Values.podMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "quorate.overridden" (list (include "quorate.labels" .) .Values.podMonitor.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}

@@ -5,9 +5,16 @@ Completes and checks the values. Helm renders the templates in reverse alphabeti
 {{- $added := dict
   "bootstrap" "empty"
   "clients" (dict "mode" "mutualTLS" "rootPassword" (dict "secret" "" "key" "password"))
+  "commonLabels" dict
+  "podTemplate" dict
+  "storage" (dict "labels" dict "annotations" dict)
   "service" (dict "type" "ClusterIP")
   "tls" (dict "extraHosts" list) }}
 {{- $_ := merge .Values $added }}
+{{- include "quorate.checkOverride" .Values.podTemplate }}
+{{- range keys (pick .Values.commonLabels "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/managed-by") }}
+{{- fail (printf "commonLabels can't have %s, because objects are found by it" .) }}
+{{- end }}
 {{- if and (not .Values.image.digest) (regexMatch "^v?0\\.[0-4]\\." .Values.image.tag) }}
 {{- fail (printf "this chart can't run image.tag=%s: upgrade to the chart and the image of 0.5.0 first" .Values.image.tag) }}
 {{- end }}
@@ -54,5 +61,17 @@ Completes and checks the values. Helm renders the templates in reverse alphabeti
 {{- if and $peer $wasOwn (ne $.Values.tls.source "secrets") (ne $.Values.tls.source $source) }}
 {{- fail (printf "tls.source is fixed at the installation: leave it at %s" $source) }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- /* The controller would retain their volumes. Without it, restarted pods would found an empty cluster. */}}
+{{- $live := include "quorate.live" . | fromJson }}
+{{- if and $live (not (dig "metadata" "annotations" "quorate.io/status" "" $live)) }}
+{{- $deleted := list }}
+{{- range until (int $live.spec.replicas) }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $live.metadata.name .) | default dict }}
+{{- if dig "metadata" "deletionTimestamp" "" $claim }}{{ $deleted = append $deleted $claim.metadata.name }}{{ end }}
+{{- end }}
+{{- with $deleted }}
+{{- fail (printf "the claims %s are being deleted, so a restart would lose their data: see 'A deleted claim' in docs/runbook.md" (join ", " .)) }}
 {{- end }}
 {{- end }}
