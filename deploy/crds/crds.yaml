@@ -100,6 +100,17 @@ spec:
                 - message: without client certificates, logins need clients.rootPassword
                   rule: has(self.rootPassword) || self.mode == 'MutualTLS' || self.mode
                     == 'Plaintext' && !self.requireAuth
+              commonLabels:
+                additionalProperties:
+                  type: string
+                description: |-
+                  Labels for all objects of the cluster, except for its claims, which get storage.labels. A label that you remove
+                  here stays on the Secrets, the disruption budget and the ConfigMap NAME-cluster.
+                type: object
+                x-kubernetes-validations:
+                - message: the controller finds its objects by this label
+                  rule: '!(''app.kubernetes.io/name'' in self) && !(''app.kubernetes.io/instance''
+                    in self) && !(''app.kubernetes.io/managed-by'' in self)'
               image:
                 description: The whole name of the image. By default, the controller
                   knows it.
@@ -2394,6 +2405,13 @@ spec:
                       type: object
                     type: array
                 type: object
+              podTemplate:
+                description: |-
+                  Merged into the members' pod template, as by `kubectl patch`: for a service account, sidecars, spread constraints
+                  and the like. The member's container is called quorate. The pods of backups and restores get the labels,
+                  annotations, service account, security contexts, DNS settings and choice of Nodes, but no containers or volumes.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               repair:
                 default:
                   enabled: true
@@ -2634,13 +2652,25 @@ spec:
                   size: 8Gi
                 description: The volumes of the members.
                 properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations for the claims, likewise.
+                    type: object
                   className:
-                    description: The storage class. By default, the one of the Kubernetes
-                      cluster.
+                    description: |-
+                      The storage class. By default, the one of the Kubernetes cluster. After a change, the members of a cluster of at
+                      least three move to new volumes, one at a time.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Labels for the claims. One that you remove here stays
+                      on the claims that exist.
+                    type: object
                   onDelete:
                     default: Keep
                     description: The policy for the volumes when the cluster is deleted.
@@ -2928,9 +2958,10 @@ spec:
             && int(self.spec.storage.size.substring(0, self.spec.storage.size.size()
             - 2)) * (self.spec.storage.size.endsWith(''Ti'') ? 1048576 : self.spec.storage.size.endsWith(''Gi'')
             ? 1024 : 1) >= oldSelf.status.boundVolumes.mebibytes'
-        - message: the class of volumes that exist can't change
+        - message: name the class that the volumes should have
           rule: '(has(self.spec.storage.className) ? self.spec.storage.className :
-            '''') == (has(oldSelf.spec.storage.className) ? oldSelf.spec.storage.className
+            '''') != '''' || (has(self.spec.storage.className) ? self.spec.storage.className
+            : '''') == (has(oldSelf.spec.storage.className) ? oldSelf.spec.storage.className
             : '''') || has(oldSelf.status) && has(oldSelf.status.boundVolumes) &&
             (oldSelf.status.boundVolumes.mebibytes == 0 || (has(self.spec.storage.className)
             ? self.spec.storage.className : '''') == (has(oldSelf.status.boundVolumes.className)

@@ -76,6 +76,7 @@ rules:
     verbs:
     - get
     - list
+    - patch
     - watch
   - apiGroups:
     - quorate.io

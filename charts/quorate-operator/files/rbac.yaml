@@ -1,14 +1,14 @@
 # In each namespace with clusters.
 clusters:
-  # the clusters that users ask for
+  # the clusters that users ask for, which get a finalizer if their volumes are to go with them
   - apiGroups: ["quorate.io"]
     resources: [quorateclusters]
-    verbs: [get, list, watch]
+    verbs: [get, list, patch, watch]
   # what became of them
   - apiGroups: ["quorate.io"]
     resources: [quorateclusters/status]
     verbs: [patch]
-  # the members, also those of the chart; deleted only to correct volumes that were never bound
+  # the members, also those of the chart; deleted only to change the template of the claims
   - apiGroups: ["apps"]
     resources: [statefulsets]
     verbs: [create, delete, get, list, patch, watch]

@@ -3,14 +3,16 @@
 //! The pod template is written only when the specification has changed. So a new release of the controller, which may
 //! create another template, restarts no pods by itself.
 
+use k8s_openapi::DeepMerge as _;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
 
 use crate::bootstrap_guard::{self, Leftovers};
+use crate::claim_template;
 use crate::crd::QuorateCluster;
 use crate::kubernetes::{self, Namespace, Object};
 use crate::objects::statefulset::{self, LiveFields};
-use crate::objects::{Cluster, config_maps, monitoring, names, network_policy, services};
+use crate::objects::{Cluster, config_maps, monitoring, names, network_policy, pod_template, services};
 use crate::observe::resources::{self, number};
 use crate::ownership::{self, NameConflict};
 
@@ -30,6 +32,8 @@ pub enum Error {
          has removed these claims and the ConfigMap"
     )]
     StaleBinding(String),
+    #[error(transparent)]
+    PodTemplate(#[from] pod_template::Error),
 }
 
 /// Defaults from the controller's command line.
@@ -149,9 +153,14 @@ pub async fn statefulset(
     owner: &QuorateCluster,
     set: Option<StatefulSet>,
     founders: u32,
-) -> Result<StatefulSet, kubernetes::Error> {
+) -> Result<StatefulSet, Error> {
     let live = live(owner, set.as_ref(), founders, defaults);
-    let mut desired = statefulset::statefulset(&Cluster::new(owner, &defaults.domain), live);
+    let mut desired = statefulset::statefulset(&Cluster::new(owner, &defaults.domain), live)?;
+    if let Some(spec) = desired.spec.as_mut().filter(|_| set.is_none()) {
+        for template in spec.volume_claim_templates.iter_mut().flatten() {
+            claim_template::stamp(template, &owner.spec.storage);
+        }
+    }
     // OpenShift gives each namespace an SELinux level, and refuses pods with another.
     if namespace.has_api("security.openshift.io/v1").await?
         && let Some(security) = desired
@@ -159,11 +168,14 @@ pub async fn statefulset(
             .as_mut()
             .and_then(|spec| spec.template.spec.as_mut()?.security_context.as_mut())
     {
+        let overridden = pod_template::parse(owner.spec.pod_template.as_ref())?.spec;
+        let overridden = overridden.and_then(|pod| pod.security_context?.se_linux_options);
         security.se_linux_options.clone_from(&owner.spec.pod.se_linux_options);
+        security.se_linux_options.merge_from(overridden);
     }
     // Fails if another client has changed the number of replicas meanwhile, which this would undo.
     desired.metadata.resource_version = set.and_then(|set| set.resource_version());
-    namespace.apply(&desired).await
+    Ok(namespace.apply(&desired).await?)
 }
 
 /// See [`names::PEAK_REPLICAS`]. A StatefulSet of an earlier release lacks the annotation, and counts with its own

@@ -17,6 +17,8 @@ mod spec;
 mod status;
 pub mod user;
 
+use std::collections::BTreeMap;
+
 use kube::{CustomResource, CustomResourceExt, KubeSchema};
 use serde::{Deserialize, Serialize};
 
@@ -90,11 +92,11 @@ fn class_name(of: &str) -> String {
         new = mebibytes("self.spec.storage.size"),
     )).message("volumes can't shrink"),
     validation = Rule::new(format!(
-        "{new} == {} || {HAS_VOLUMES} && (oldSelf.status.boundVolumes.mebibytes == 0 || {new} == {})",
+        "{new} != '' || {new} == {} || {HAS_VOLUMES} && (oldSelf.status.boundVolumes.mebibytes == 0 || {new} == {})",
         class_name("oldSelf.spec.storage"),
         class_name("oldSelf.status.boundVolumes"),
         new = class_name("self.spec.storage"),
-    )).message("the class of volumes that exist can't change"),
+    )).message("name the class that the volumes should have"),
 )]
 #[x_kube(
     validation = Rule::new("!(has(self.image) && has(self.version))")
@@ -144,10 +146,27 @@ pub struct Spec {
     pub service: ClientService,
     #[serde(default)]
     pub pod: PodOptions,
+    /// Merged into the members' pod template, as by `kubectl patch`: for a service account, sidecars, spread constraints
+    /// and the like. The member's container is called quorate. The pods of backups and restores get the labels,
+    /// annotations, service account, security contexts, DNS settings and choice of Nodes, but no containers or volumes.
+    #[schemars(schema_with = "any_object")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<serde_json::Value>,
+    /// Labels for all objects of the cluster, except for its claims, which get storage.labels. A label that you remove
+    /// here stays on the Secrets, the disruption budget and the ConfigMap NAME-cluster.
+    #[x_kube(validation = Rule::new("!('app.kubernetes.io/name' in self) && !('app.kubernetes.io/instance' in self) && \
+        !('app.kubernetes.io/managed-by' in self)").message("the controller finds its objects by this label"))]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub common_labels: BTreeMap<String, String>,
     #[serde(default)]
     pub monitoring: Monitoring,
     #[serde(default)]
     pub network_policy: NetworkPolicy,
+}
+
+/// The schema of a pod would make the definition too large for `kubectl apply`, so the controller checks the fields.
+fn any_object(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    schemars::json_schema!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
 }
 
 fn three() -> i32 {

@@ -203,7 +203,10 @@ pub fn meta(resources: &Resources, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),
         namespace: resources.set.namespace(),
-        labels: Some(names::labels(resources.layout.name())),
+        labels: Some(names::with_labels(
+            &resources.layout.common_labels,
+            names::labels(resources.layout.name()),
+        )),
         owner_references: resources.owner_reference().map(|owner| vec![owner]),
         ..ObjectMeta::default()
     }

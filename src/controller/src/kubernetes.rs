@@ -244,6 +244,20 @@ impl Namespace {
             .map(drop)
     }
 
+    /// As `--cascade=orphan` does. Fails if the object has changed since it was read.
+    pub async fn delete_without_dependents<K: Object>(&self, object: &K) -> Result<(), Error> {
+        let meta = object.meta();
+        let name = meta.name.as_deref().unwrap_or_default();
+        let params = DeleteParams::orphan().preconditions(Preconditions {
+            uid: meta.uid.clone(),
+            resource_version: meta.resource_version.clone(),
+        });
+        let call = format!("delete {} {name}", K::kind(&()));
+        with_timeout(&call, self.api::<K>().delete(name, &params))
+            .await
+            .map(drop)
+    }
+
     /// Like [`Self::delete`], for a pod whose member need not wait for the others.
     pub async fn delete_pod_soon(&self, name: &str, uid: &str) -> Result<(), Error> {
         let params = delete_params(uid, None).grace_period(SHORT_GRACE_PERIOD_SECS);

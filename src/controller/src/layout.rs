@@ -1,6 +1,7 @@
 //! The layout of a StatefulSet's members: their names, their addresses and the Secrets that they use. It is read from
 //! the pod template, so it holds for every release of the chart.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -30,6 +31,8 @@ pub struct Layout {
     pub has_wal_dir: bool,
     /// Only if root has no client certificate to log in with.
     pub root_password: Option<Password>,
+    /// The user's labels for all objects of the cluster.
+    pub common_labels: BTreeMap<String, String>,
 }
 
 impl Layout {
@@ -70,7 +73,11 @@ impl Layout {
             .annotations()
             .get(names::CLIENT_SECRET)
             .filter(|name| !name.is_empty());
+        let common_labels = set.annotations().get(names::COMMON_LABELS);
         Self {
+            common_labels: common_labels
+                .and_then(|text| serde_json::from_str(text).ok())
+                .unwrap_or_default(),
             host_domain: host_domain.unwrap_or(&usual).to_owned(),
             peer_url,
             client_secret: client_secret.cloned().unwrap_or_else(|| format!("{name}-client")),
@@ -112,6 +119,15 @@ impl Layout {
         let scheme = self.client_mode.scheme();
         let domain = self.cluster_domain();
         format!("{scheme}://{set}-client.{namespace}.svc.{domain}:2379")
+    }
+
+    /// For a user's Secret. A connection through the Service stays with one member even if its Node is lost, so the
+    /// members follow. The Service comes first, because it outlasts a scale-down.
+    pub fn endpoints(&self, replicas: u32) -> String {
+        let scheme = self.client_mode.scheme();
+        let members =
+            (0..replicas.min(REPLICAS_MAX)).map(|ordinal| format!("{scheme}://{}:2379", self.host(Ordinal(ordinal))));
+        Vec::from_iter(std::iter::once(self.service_url()).chain(members)).join(",")
     }
 
     /// As the member itself publishes it.

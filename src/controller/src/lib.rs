@@ -13,7 +13,8 @@
 //! * [`tasks`] — backups and users; [`progress`] — their state; [`volumes`] — volume growth;
 //! * [`release`] — the objects that the controller shares with Helm;
 //! * [`bootstrap_guard`] — no second cluster beside old volumes; [`ownership`] — no write to the objects of others;
-//! * [`claim_protection`] — no pruning of volumes;
+//! * [`claim_protection`] — no pruning of volumes; [`claim_template`] — another storage class;
+//! * [`metadata`] — the user's labels and annotations;
 //! * [`certificates`], [`secrets`] — which certificates are due, and the Secrets that hold them;
 //! * [`reconcile`] — the rounds of one cluster; [`watch`] finds the clusters;
 //! * [`conditions`], [`events`], [`metrics`], [`health`] — reports for users and Prometheus;
@@ -29,6 +30,7 @@
 pub mod apply;
 pub mod bootstrap_guard;
 pub mod claim_protection;
+pub mod claim_template;
 pub mod conditions;
 pub mod crd;
 pub mod events;
@@ -38,6 +40,7 @@ pub mod kubernetes;
 pub mod layout;
 pub mod leader_election;
 pub mod members;
+pub mod metadata;
 pub mod metrics;
 pub mod objects;
 pub mod observe;

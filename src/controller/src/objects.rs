@@ -3,6 +3,7 @@
 //!
 //! * [`names`] — the names of objects, labels and annotations;
 //! * [`statefulset`] — the StatefulSet; [`flags`] — the command line in it; [`affinity`] — where its pods go;
+//! * [`pod_template`] — the user's override of its pods;
 //! * [`leader_priorities`] — the variable that tells which members should lead;
 //! * [`config_maps`] — the ConfigMaps from which members without data learn their peers;
 //! * [`services`], [`disruption_budget`] — the services and the disruption budget;
@@ -25,10 +26,13 @@ pub mod leader_priorities;
 pub mod monitoring;
 pub mod names;
 pub mod network_policy;
+pub mod pod_template;
 mod probes;
 pub mod restore_job;
 pub mod services;
 pub mod statefulset;
+
+use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{DynamicObject, TypeMeta};
@@ -62,11 +66,15 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        names::with_labels(&self.spec.common_labels, names::labels(&self.name))
+    }
+
     fn meta(&self, name: String) -> ObjectMeta {
         ObjectMeta {
             name: Some(name),
             namespace: Some(self.namespace.clone()),
-            labels: Some(names::labels(&self.name)),
+            labels: Some(self.labels()),
             owner_references: self.owner.clone().map(|owner| vec![owner]),
             ..ObjectMeta::default()
         }

@@ -32,8 +32,8 @@ const CLUSTERS: &[Rule] = &[
     rule(
         "quorate.io",
         "quorateclusters",
-        &["get", "list", "watch"],
-        "the clusters that users ask for",
+        &["get", "list", "patch", "watch"],
+        "the clusters that users ask for, which get a finalizer if their volumes are to go with them",
     ),
     rule(
         "quorate.io",
@@ -45,7 +45,7 @@ const CLUSTERS: &[Rule] = &[
         "apps",
         "statefulsets",
         &["create", "delete", "get", "list", "patch", "watch"],
-        "the members, also those of the chart; deleted only to correct volumes that were never bound",
+        "the members, also those of the chart; deleted only to change the template of the claims",
     ),
     rule(
         "",

@@ -108,7 +108,7 @@ pub struct Reconciler {
     objects: Option<Objects>,
     /// When the objects around a StatefulSet were last written.
     applied_at: Option<Instant>,
-    /// The uid and the generation of the `QuorateCluster` for which `storage.onDelete: Keep` was last carried out.
+    /// The uid and the generation of the `QuorateCluster` that last gave up its claims and Secrets.
     kept: Option<(Option<String>, Option<i64>)>,
     /// Why one of them could not be written, or why the volumes can't grow. The members are looked after all the same.
     obstacle: Option<(Reason, String)>,

@@ -13,12 +13,12 @@ use quorate_pki::utc;
 use serde_json::json;
 
 use crate::certificates::{self, CertificateError, ClusterName, ExistingSecret, SecretUpdate, Secrets, Settings};
-use crate::crd::{ClientMode, OnDelete, Password, TlsMode};
+use crate::crd::{ClientMode, Password, TlsMode};
 use crate::kubernetes::{self, ErrorKind, Namespace};
 use crate::layout::Layout;
 use crate::members::Credentials;
 use crate::objects::{Cluster, cert_manager, names};
-use crate::ownership;
+use crate::{metadata, ownership};
 
 /// An entry in the Secret of a user.
 pub const PASSWORD: &str = "password";
@@ -114,21 +114,16 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
                 ownership::is_managed(secret, &cluster.name) || is_of_chart(secret)
             });
             let changes = certificates::own(cluster.cluster_name(), settings, &found, utc::now())?;
-            // The CA lives as long as the data, because clients elsewhere have copies of it.
-            let is_owned = cluster.spec.storage.on_delete == OnDelete::Delete;
-            let owners = Vec::from_iter(cluster.owner.clone().filter(|_| is_owned));
             for change in changes {
                 let metadata = ObjectMeta {
-                    labels: Some(names::labels(&cluster.name)),
+                    labels: Some(cluster.labels()),
                     annotations: Some(names::keep_annotations()),
-                    owner_references: Some(owners.clone()),
                     ..ObjectMeta::default()
                 };
                 write(namespace, change, &read, metadata).await?;
             }
-            for (name, _) in read.iter().filter(|(_, secret)| secret.owner_references() != owners) {
-                let patch = json!({ "metadata": { "ownerReferences": owners } });
-                namespace.merge::<Secret>(name, &patch).await?;
+            for secret in read.values().filter(|secret| is_generated(secret, &cluster.name)) {
+                metadata::add(namespace, &mut secret.clone(), "labels", &cluster.spec.common_labels).await?;
             }
             protect(namespace, &cluster.name, &read).await?;
         }

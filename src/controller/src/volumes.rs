@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 use serde_json::json;
 
+use crate::claim_template::has_old_class;
 use crate::crd::{BoundVolumes, QuorateCluster};
 use crate::kubernetes::{Error, ErrorKind, Namespace};
 use crate::objects::{flags, names};
@@ -27,6 +28,8 @@ pub async fn grow(
         let name = claim.name_any();
         let ordinal = resources.layout.claim_ordinal(claim);
         let is_used = ordinal.is_some_and(|ordinal| ordinal.0 < replicas.unsigned_abs());
+        // The old class may allow no growth, and the claim is about to be replaced.
+        let is_used = is_used && !has_old_class(&resources.set, claim);
         let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
         if !is_used || phase != Some("Bound") || requested_bytes(claim).is_none_or(|bytes| bytes >= wanted) {
             continue;
@@ -58,7 +61,9 @@ pub async fn start_over(namespace: &Namespace, owner: &QuorateCluster, resources
         return Ok(false);
     };
     if resources.binding.is_some() || resources.claims.iter().any(is_bound) {
-        return Ok(false);
+        // A move to a class that gives no volume has left such a claim.
+        let is_stuck = |claim: &PersistentVolumeClaim| !is_bound(claim) && has_old_class(&resources.set, claim);
+        return delete_unbound(namespace, resources, is_stuck).await;
     }
     let is_too_large = |claim: &PersistentVolumeClaim| requested_bytes(claim) > wanted_bytes(owner);
     let wanted_class = owner.spec.storage.class_name.as_ref();
@@ -70,6 +75,23 @@ pub async fn start_over(namespace: &Namespace, owner: &QuorateCluster, resources
             .await?;
         return Ok(true);
     }
+    let is_outdated = |claim: &PersistentVolumeClaim| {
+        let differs = match wanted_class {
+            Some(_) => class(claim) != wanted_class,
+            // Kubernetes fills in the default class, so only the age tells.
+            None => claim.creation_timestamp() < set.creation_timestamp(),
+        };
+        differs || is_too_large(claim)
+    };
+    delete_unbound(namespace, resources, is_outdated).await
+}
+
+/// Deletes one claim, and returns whether there was one. `is_outdated` must hold for no bound claim.
+async fn delete_unbound(
+    namespace: &Namespace,
+    resources: &Resources,
+    is_outdated: impl Fn(&PersistentVolumeClaim) -> bool,
+) -> Result<bool, Error> {
     // A claim that a user has prepared may be waiting for a volume with data.
     let is_generated = |claim: &PersistentVolumeClaim| {
         let mut managers = claim
@@ -78,15 +100,10 @@ pub async fn start_over(namespace: &Namespace, owner: &QuorateCluster, resources
             .filter_map(|entry| entry.manager.as_deref());
         managers.all(|manager| matches!(manager, "kube-controller-manager" | "kube-scheduler" | names::MANAGER))
     };
-    let is_outdated = |claim: &&PersistentVolumeClaim| {
-        let differs = match wanted_class {
-            Some(_) => class(claim) != wanted_class,
-            // Kubernetes fills in the default class, so only the age tells.
-            None => claim.creation_timestamp() < set.creation_timestamp(),
-        };
-        (differs || is_too_large(claim)) && is_generated(claim) && claim.metadata.deletion_timestamp.is_none()
+    let may_go = |claim: &&PersistentVolumeClaim| {
+        is_outdated(claim) && is_generated(claim) && claim.metadata.deletion_timestamp.is_none()
     };
-    let Some(claim) = resources.claims.iter().find(is_outdated) else {
+    let Some(claim) = resources.claims.iter().find(may_go) else {
         return Ok(false);
     };
     // The version makes this fail if the claim was bound meanwhile.
@@ -113,7 +130,7 @@ fn wanted_bytes(owner: &QuorateCluster) -> Option<u64> {
     flags::mebibytes(&owner.spec.storage.size)?.checked_mul(1 << 20)
 }
 
-fn template(set: &StatefulSet) -> Option<&PersistentVolumeClaim> {
+pub fn template(set: &StatefulSet) -> Option<&PersistentVolumeClaim> {
     set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()
 }
 
@@ -125,7 +142,7 @@ fn is_bound(claim: &PersistentVolumeClaim) -> bool {
         .is_some_and(|name| !name.is_empty())
 }
 
-fn class(claim: &PersistentVolumeClaim) -> Option<&String> {
+pub fn class(claim: &PersistentVolumeClaim) -> Option<&String> {
     claim.spec.as_ref()?.storage_class_name.as_ref()
 }
 

@@ -22,6 +22,7 @@ mod logins;
 mod member_loss;
 mod nodes;
 mod placement;
+mod platform;
 mod previous;
 mod priorities;
 mod pruning;
@@ -102,6 +103,8 @@ const STEPS: &[Step] = &[
     step("backup-node", "the node of a continuous backup has a power failure", false, backup_health::lost_node),
     step("outage", "a continuous backup outlives an outage and a hibernation of its cluster", false, backup_health::outage),
     step("quota", "a namespace with a ResourceQuota and a LimitRange", false, placement::quota),
+    step("override", "labels, a service account and a sidecar, which then breaks", false, platform::pod_template),
+    step("class", "members move to a storage class that is missing, and to one that exists", false, platform::storage_class),
     step("local", "a backup on a local volume, and a scale-down during a restore", false, placement::local_volume),
     step("password", "root's password changes, and restored data require logins", false, access::password),
     step("revoked", "a deleted user stays deleted, and blocks no namespace", false, access::deleted_users),

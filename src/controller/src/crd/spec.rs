@@ -42,10 +42,17 @@ pub struct Storage {
     #[serde(default = "eight_gi")]
     #[schemars(length(max = 12), regex(pattern = r"^[1-9][0-9]*(Mi|Gi|Ti)$"))]
     pub size: String,
-    /// The storage class. By default, the one of the Kubernetes cluster.
+    /// The storage class. By default, the one of the Kubernetes cluster. After a change, the members of a cluster of at
+    /// least three move to new volumes, one at a time.
     #[schemars(length(min = 1, max = 253))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class_name: Option<String>,
+    /// Labels for the claims. One that you remove here stays on the claims that exist.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// Annotations for the claims, likewise.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     /// The policy for the volume of a member that was removed because `replicas` was lowered.
     #[serde(default)]
     pub on_scale_down: OnScaleDown,
@@ -59,6 +66,8 @@ impl Default for Storage {
         Self {
             size: eight_gi(),
             class_name: None,
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
             on_scale_down: OnScaleDown::default(),
             on_delete: OnDelete::default(),
         }

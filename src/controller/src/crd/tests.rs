@@ -49,6 +49,10 @@ fn names_must_fit_into_host_names() {
 fn specifications_that_contradict_themselves_are_refused() {
     for (spec, why) in [
         (json!({ "image": "a", "version": "1" }), "set image or version"),
+        (
+            json!({ "commonLabels": { "app.kubernetes.io/name": "a" } }),
+            "finds its objects",
+        ),
         (json!({ "tls": { "mode": "Secrets" } }), "needs the names"),
         (
             json!({ "tls": { "secrets": { "server": "a", "peer": "b", "client": "c" } } }),
@@ -120,13 +124,9 @@ fn what_exists_cannot_change() {
     }
     let class = |class: &str| json!({ "storage": { "className": class } });
     assert_eq!(change(class("fast"), class("fast")), "");
-    for (old, new) in [
-        (class("fast"), class("slow")),
-        (class("fast"), json!({})),
-        (json!({}), class("fast")),
-    ] {
-        assert!(change(old, new).contains("the class of volumes"));
-    }
+    assert_eq!(change(class("fast"), class("slow")), "");
+    assert_eq!(change(json!({}), class("fast")), "");
+    assert!(change(class("fast"), json!({})).contains("name the class"));
     let manager = json!({ "tls": { "mode": "CertManager" } });
     assert!(change(json!({}), manager).contains("would not trust each other"));
     assert_eq!(
@@ -155,7 +155,7 @@ fn a_change_that_the_volumes_have_not_followed_can_be_taken_back() {
         ),
         (
             json!({ "mebibytes": 8192, "className": "b" }),
-            json!({ "size": "9Gi", "className": "c" }),
+            json!({ "size": "9Gi" }),
             false,
         ),
         (

@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::kubernetes::{Error, ErrorKind, Namespace, Object, or_default};
-use crate::objects::jobs::JobPod;
+use crate::objects::jobs::{JobPod, OWNER_LABEL, WORKLOAD_LABEL};
 use crate::objects::names;
 use crate::observe::jobs;
 use crate::ownership::{self, NameConflict};
@@ -80,7 +80,12 @@ impl<'a> Workload<'a> {
             }
             _ => {}
         }
-        let labels = labels(cluster);
+        // A platform that demands labels of pods demands them of their owners too.
+        let pod = spec.pointer("/jobTemplate/spec").unwrap_or(&spec);
+        let mut of_pod: BTreeMap<String, String> =
+            serde_json::from_value(pod["template"]["metadata"]["labels"].clone()).unwrap_or_default();
+        of_pod.retain(|key, _| key != WORKLOAD_LABEL && key != OWNER_LABEL);
+        let labels = names::with_labels(&of_pod, labels(cluster));
         let metadata = json!({
             "name": self.name, "labels": labels, "annotations": { HASH: hash }, "ownerReferences": [self.owner],
         });

@@ -22,7 +22,7 @@ pub fn issuers(cluster: &Cluster<'_>) -> Vec<DynamicObject> {
             "commonName": secret,
             "secretName": secret,
             "duration": "87600h",
-            "secretTemplate": { "labels": names::selector(name), "annotations": names::keep_annotations() },
+            "secretTemplate": { "labels": names::with_labels(&cluster.spec.common_labels, names::selector(name)), "annotations": names::keep_annotations() },
             // A CA with another key would not vouch for the certificates in use.
             "privateKey": { "algorithm": "ECDSA", "size": 256, "rotationPolicy": "Never" },
             "issuerRef": { "name": format!("{name}-self-signed"), "kind": "Issuer" },
@@ -57,7 +57,7 @@ fn certificate(cluster: &Cluster<'_>, role: Role, suffix: &str, common_name: &st
         "secretName": format!("{name}-{suffix}"),
         "duration": format!("{hours}h"),
         "privateKey": { "algorithm": "ECDSA", "size": 256 },
-        "secretTemplate": { "labels": names::selector(name), "annotations": names::keep_annotations() },
+        "secretTemplate": { "labels": names::with_labels(&cluster.spec.common_labels, names::selector(name)), "annotations": names::keep_annotations() },
         "usages": usages,
         "issuerRef": { "name": format!("{name}-{ca}"), "kind": "Issuer" },
     });

@@ -1,6 +1,6 @@
 //! Compares the objects of a `QuorateCluster` with those of the chart, over a table of settings.
 
-use std::process::Command;
+use std::process::{Command, Output};
 
 use quorate_kit::tools::{self, require};
 use serde_json::{Value, json};
@@ -30,6 +30,15 @@ fn settings() -> Vec<(Value, Value)> {
     vec![
         same(json!({})),
         same(json!({ "service": service })),
+        same(json!({ "podTemplate": platform_template(), "imagePullSecrets": [{ "name": "login" }] })),
+        same(json!({ "storage": { "labels": labels, "annotations": labels } })),
+        (
+            json!({ "commonLabels": { "team": "b", "c": "d" }, "podMonitor": enabled, "tls": { "source": "certManager" } }),
+            json!({
+                "commonLabels": { "team": "b", "c": "d" }, "tls": { "mode": "CertManager" },
+                "monitoring": { "podMonitor": true, "labels": labels },
+            }),
+        ),
         same(json!({ "storage": { "size": "20Gi", "className": "fast" } })),
         same(json!({ "imagePullSecrets": [{ "name": "login" }] })),
         same(json!({ "clients": { "requireAuth": true } })),
@@ -99,8 +108,40 @@ fn settings() -> Vec<(Value, Value)> {
     ]
 }
 
+fn platform_template() -> Value {
+    let member = json!({
+        "name": "quorate",
+        "env": [{ "name": "TZ", "value": "UTC" }],
+        "volumeMounts": [{ "name": "logs", "mountPath": "/logs" }],
+        "resources": { "limits": { "cpu": "2" } },
+        "securityContext": { "readOnlyRootFilesystem": false },
+    });
+    json!({
+        "metadata": { "labels": { "tier": "data" }, "annotations": { "a": "b" } },
+        "spec": {
+            "serviceAccountName": "kv",
+            "automountServiceAccountToken": true,
+            "securityContext": { "runAsUser": 1000670000 },
+            "imagePullSecrets": [{ "name": "sidecars" }],
+            "containers": [{ "name": "shipper", "image": "shipper" }, member],
+            "initContainers": [{ "name": "proxy", "image": "proxy", "restartPolicy": "Always" }],
+            "volumes": [{ "name": "logs", "emptyDir": {} }],
+            "topologySpreadConstraints": [
+                { "topologyKey": "kubernetes.io/hostname", "maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule" },
+                { "topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway" },
+            ],
+        },
+    })
+}
+
 /// `None` without Helm.
 fn of_chart(values: &Value) -> Option<Vec<Value>> {
+    let output = render(values)?;
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Some(serde_saphyr::from_multiple(&String::from_utf8(output.stdout).unwrap()).unwrap())
+}
+
+fn render(values: &Value) -> Option<Output> {
     let mut helm = Command::new(require(tools::HELM)?);
     helm.args([
         "template",
@@ -111,9 +152,7 @@ fn of_chart(values: &Value) -> Option<Vec<Value>> {
     for (key, value) in values.as_object().unwrap() {
         helm.arg(format!("--set-json={key}={value}"));
     }
-    let output = helm.output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Some(serde_saphyr::from_multiple(&String::from_utf8(output.stdout).unwrap()).unwrap())
+    Some(helm.output().unwrap())
 }
 
 fn of_controller(spec: Value) -> Vec<Value> {
@@ -121,7 +160,7 @@ fn of_controller(spec: Value) -> Vec<Value> {
     let cluster = Cluster::new(&owner, "cluster.local");
     let spec = &owner.spec;
     let mut objects = vec![
-        json!(statefulset::statefulset(&cluster, live(3))),
+        json!(statefulset::statefulset(&cluster, live(3)).unwrap()),
         json!(services::headless(&cluster)),
         json!(services::for_clients(&cluster)),
         json!(config_maps::founders(&cluster, 3)),
@@ -159,7 +198,12 @@ fn comparable(mut object: Value) -> Value {
     meta.remove("ownerReferences");
     meta["labels"].as_object_mut().unwrap().remove(names::MANAGED_BY_LABEL);
     if object["kind"] == "StatefulSet" {
-        let shared = [names::FOUNDERS, names::CLIENT_SECRET, names::BOOTSTRAP];
+        let shared = [
+            names::FOUNDERS,
+            names::CLIENT_SECRET,
+            names::BOOTSTRAP,
+            names::COMMON_LABELS,
+        ];
         object["metadata"]["annotations"]
             .as_object_mut()
             .unwrap()
@@ -187,4 +231,92 @@ fn both_forms_create_the_same_objects() {
             assert_eq!(comparable(own), comparable(theirs.clone()), "{values}");
         }
     }
+}
+
+#[test]
+fn an_override_adds_to_the_members_pod_and_jobs_pass_the_same_policies() {
+    let values = json!({ "podTemplate": platform_template(), "commonLabels": { "team": "a" } });
+    let set = of_controller(values.clone()).remove(0);
+    let pod = &set["spec"]["template"]["spec"];
+    let member = &pod["containers"][0];
+    assert_eq!(member["resources"]["limits"], json!({ "cpu": "2", "memory": "1Gi" }));
+    assert_eq!(member["volumeMounts"].as_array().unwrap().len(), 5);
+    assert_eq!(pod["containers"][1]["name"], "shipper");
+    assert!(pod["topologySpreadConstraints"][0]["labelSelector"].is_object());
+
+    let mut backup = jobs::JobPod::new(&serde_json::from_value(set).unwrap(), "a", "u", &Default::default());
+    backup.open_store(&serde_json::from_value(json!({ "claim": "backups" })).unwrap());
+    let backup = backup.template();
+    assert_eq!(backup["spec"]["serviceAccountName"], "kv");
+
+    let Some(chart) = of_chart(&values) else { return };
+    let mut pods = vec![&backup];
+    for object in chart.iter().filter(|object| object.is_object()) {
+        assert_eq!(object["metadata"]["labels"]["team"], "a", "{}", object["kind"]);
+        let job = object.pointer("/spec/jobTemplate").unwrap_or(object);
+        pods.extend(
+            job.pointer("/spec/template")
+                .filter(|_| object["kind"] != "StatefulSet"),
+        );
+    }
+    assert_eq!(pods.len(), 4);
+    for pod in pods {
+        let labels = &pod["metadata"]["labels"];
+        assert!(labels["team"] == "a" && labels["tier"] == "data", "{labels}");
+        assert_eq!(pod["spec"]["securityContext"]["runAsUser"], 1_000_670_000);
+        assert_eq!(
+            pod["spec"]["containers"].as_array().unwrap().len(),
+            1,
+            "a sidecar would never end"
+        );
+    }
+}
+
+#[test]
+fn both_forms_refuse_an_override_of_what_a_member_needs() {
+    let member = |field: &str, value: Value| json!({ "spec": { "containers": [{ "name": "quorate", field: value }] } });
+    for (template, what) in [
+        (
+            json!({ "metadata": { "labels": { names::INSTANCE_LABEL: "a" } } }),
+            "the label",
+        ),
+        (json!({ "metadata": { "name": "a" } }), "metadata.name"),
+        (
+            json!({ "spec": { "terminationGracePeriodSeconds": 1 } }),
+            "spec.termination",
+        ),
+        (
+            json!({ "spec": { "volumes": [{ "name": "data", "emptyDir": {} }] } }),
+            "the volume data",
+        ),
+        (member("args", json!(["--version"])), "the member's args"),
+        (member("envFrom", json!([])), "the member's envFrom"),
+        (
+            member(
+                "volumeMounts",
+                json!([{ "name": "a", "mountPath": "/var/lib/quorate/member" }]),
+            ),
+            "the mount",
+        ),
+        (
+            member("env", json!([{ "name": "ETCD_FORCE_NEW_CLUSTER", "value": "true" }])),
+            "ETCD_FORCE",
+        ),
+    ] {
+        let expected = format!("podTemplate can't set {what}");
+        let refusal = pod_template::parse(Some(&template)).unwrap_err().to_string();
+        assert!(refusal.contains(&expected), "{refusal}");
+        let Some(output) = render(&json!({ "podTemplate": template })) else {
+            continue;
+        };
+        let refusal = String::from_utf8_lossy(&output.stderr);
+        assert!(refusal.contains(&expected), "{refusal}");
+    }
+    let mistyped = pod_template::parse(Some(&member("resource", json!({})))).unwrap_err();
+    assert!(
+        mistyped
+            .to_string()
+            .starts_with("podTemplate.spec.containers[0].resource is"),
+        "{mistyped}"
+    );
 }

@@ -59,6 +59,13 @@ impl JobPod {
             "nodeSelector",
             "tolerations",
             "priorityClassName",
+            "serviceAccountName",
+            "runtimeClassName",
+            "schedulerName",
+            "hostUsers",
+            "hostAliases",
+            "dnsPolicy",
+            "dnsConfig",
         ] {
             template["spec"][field] = members["spec"][field].clone();
         }
@@ -134,7 +141,9 @@ impl JobPod {
             let directory = self.mount_secret("store-ca", secret);
             self.set("SSL_CERT_FILE", &format!("{directory}/ca.crt"));
         }
-        self.template["spec"]["serviceAccountName"] = json!(store.service_account_name);
+        if let Some(account) = &store.service_account_name {
+            self.template["spec"]["serviceAccountName"] = json!(account);
+        }
         if store.service_account_name.is_some() && store.url.as_ref().is_some_and(|url| url.starts_with("az://")) {
             self.template["metadata"]["labels"]["azure.workload.identity/use"] = "true".into();
         }

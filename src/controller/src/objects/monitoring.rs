@@ -82,7 +82,7 @@ fn own_dashboard(namespace: &str, name: &str) -> Value {
 
 fn object(cluster: &Cluster<'_>, kind: &str, spec: Value) -> DynamicObject {
     let mut object = cluster.dynamic("monitoring.coreos.com/v1", kind, cluster.name.clone(), spec);
-    let mut labels = cluster.spec.monitoring.labels.clone();
+    let mut labels = names::with_labels(&cluster.spec.common_labels, cluster.spec.monitoring.labels.clone());
     labels.extend(names::labels(&cluster.name));
     object.metadata.labels = Some(labels);
     object

@@ -59,6 +59,14 @@ pub const RELEASE_REVISION: &str = "quorate.io/release-revision";
 /// On the StatefulSet of the chart: the highest revision, and the last `replicaCount` and `replicas` that the
 /// controller has seen.
 pub const OBSERVED: &str = "quorate.io/observed";
+/// On the StatefulSet: the user's labels for all objects of the cluster, as JSON.
+pub const COMMON_LABELS: &str = "quorate.io/common-labels";
+/// On a claim template: the user has changed its class, so members move off the claims of other classes.
+pub const CLASS_CHANGED: &str = "quorate.io/class-changed";
+/// On a claim template: a digest of the settings that it was made from.
+pub const STORAGE_DIGEST: &str = "quorate.io/storage-digest";
+/// On a `QuorateCluster`: its StatefulSet as JSON, while the controller creates that again.
+pub const SAVED_SET: &str = "quorate.io/saved-statefulset";
 /// On a claim: the history from which the controller removes its member.
 pub const LEAVES: &str = "quorate.io/leaves";
 /// On a claim: `true` asks for a new volume for its member.
@@ -81,6 +89,11 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     let mut labels = selector(cluster);
     labels.insert(MANAGED_BY_LABEL.to_owned(), MANAGER.to_owned());
     labels
+}
+
+/// `own` counts more, because objects are found by it.
+pub fn with_labels(users: &BTreeMap<String, String>, own: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    users.clone().into_iter().chain(own).collect()
 }
 
 /// For generated Secrets, and for claims.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::DeepMerge as _;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapEnvSource, Container, ContainerPort, EnvFromSource, EnvVar, EnvVarSource, KeyToPath,
@@ -12,7 +13,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::{Cluster, affinity, flags, job_resources, jobs, leader_priorities, names, probes};
+use super::{Cluster, affinity, flags, job_resources, jobs, leader_priorities, names, pod_template, probes};
 use crate::crd::{Bootstrap, ClientMode, TlsMode};
 
 /// The user and group of the members.
@@ -35,7 +36,7 @@ pub struct LiveFields {
     pub generation: i64,
 }
 
-pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
+pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> Result<StatefulSet, pod_template::Error> {
     let LiveFields {
         replicas,
         founders,
@@ -55,11 +56,22 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
         (names::FALLBACK_IMAGE, fallback_image),
     ];
     let bootstrap = (cluster.spec.bootstrap == Bootstrap::Restore).then(|| (names::BOOTSTRAP, "Restore".to_owned()));
-    let annotations = annotations.into_iter().chain(bootstrap);
+    let common = &cluster.spec.common_labels;
+    let for_others = (!common.is_empty()).then(|| (names::COMMON_LABELS, serde_json::json!(common).to_string()));
+    let annotations = annotations.into_iter().chain(bootstrap).chain(for_others);
     metadata.annotations = Some(annotations.map(|(key, value)| (key.to_owned(), value)).collect());
     let options = &cluster.spec.pod;
-    let labels = options.labels.clone().into_iter().chain(names::selector(&cluster.name));
-    StatefulSet {
+    let labels = names::with_labels(common, options.labels.clone());
+    let mut template = PodTemplateSpec {
+        metadata: Some(ObjectMeta {
+            labels: Some(names::with_labels(&labels, names::selector(&cluster.name))),
+            annotations: Some(options.annotations.clone()).filter(|annotations| !annotations.is_empty()),
+            ..ObjectMeta::default()
+        }),
+        spec: Some(pod(cluster, image, before.as_ref())),
+    };
+    template.merge_from(pod_template::parse(cluster.spec.pod_template.as_ref())?);
+    Ok(StatefulSet {
         metadata,
         spec: Some(StatefulSetSpec {
             replicas: i32::try_from(replicas).ok(),
@@ -72,19 +84,12 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
                 rolling_update: None,
             }),
             selector: names::label_selector(&cluster.name),
-            template: PodTemplateSpec {
-                metadata: Some(ObjectMeta {
-                    labels: Some(labels.collect()),
-                    annotations: Some(options.annotations.clone()).filter(|annotations| !annotations.is_empty()),
-                    ..ObjectMeta::default()
-                }),
-                spec: Some(pod(cluster, image, before.as_ref())),
-            },
+            template,
             volume_claim_templates: Some(claims.unwrap_or_else(|| vec![claim(cluster)])),
             ..StatefulSetSpec::default()
         }),
         status: None,
-    }
+    })
 }
 
 /// The name of the Secret for one role.
@@ -341,12 +346,14 @@ fn is_at_most(one: &Quantity, other: &Quantity) -> bool {
     job_resources::amount(&one.0) <= job_resources::amount(&other.0)
 }
 
-fn claim(cluster: &Cluster<'_>) -> PersistentVolumeClaim {
+/// The template of the claims.
+pub fn claim(cluster: &Cluster<'_>) -> PersistentVolumeClaim {
     let storage = &cluster.spec.storage;
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some("data".to_owned()),
-            labels: Some(names::selector(&cluster.name)),
+            labels: Some(names::with_labels(&storage.labels, names::selector(&cluster.name))),
+            annotations: Some(storage.annotations.clone()).filter(|annotations| !annotations.is_empty()),
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeClaimSpec {

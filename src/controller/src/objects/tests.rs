@@ -30,7 +30,7 @@ pub(super) fn live(replicas: u32) -> LiveFields {
 
 fn made(spec: Value) -> StatefulSet {
     let owner = cluster(spec);
-    statefulset(&Cluster::new(&owner, "cluster.local"), live(3))
+    statefulset(&Cluster::new(&owner, "cluster.local"), live(3)).unwrap()
 }
 
 fn arguments(set: &StatefulSet) -> Vec<String> {
@@ -97,7 +97,7 @@ fn placement_reaches_the_pods() {
 fn objects_are_deleted_with_their_cluster() {
     let owner = cluster(json!({}));
     let cluster = Cluster::new(&owner, "cluster.local");
-    let set = statefulset(&cluster, live(3));
+    let set = statefulset(&cluster, live(3)).unwrap();
     for meta in [
         &set.metadata,
         &services::headless(&cluster).metadata,
@@ -182,7 +182,8 @@ fn a_cluster_that_runs_without_the_default_quota_and_limit_gets_neither() {
     let set = statefulset(
         &Cluster::new(&owner, "cluster.local"),
         LiveFields { container, ..live(3) },
-    );
+    )
+    .unwrap();
     assert!(!json!(set).to_string().contains("--quota"));
     assert_eq!(
         json!(set)["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"],

@@ -21,7 +21,7 @@ use crate::facts::{
 use crate::members::{MemberList, Report};
 use crate::objects::binding::{data_id, hexadecimal as id};
 use crate::objects::{config_maps, leader_priorities, names};
-use crate::{ownership, release};
+use crate::{claim_template, ownership, release};
 
 /// How many members may be repaired in an hour by default.
 const REPAIRS_MAX: u32 = 3;
@@ -216,7 +216,8 @@ fn claim(resources: &Resources, claim: &PersistentVolumeClaim, node_failures: &N
         must_move: claim
             .annotations()
             .get(names::MOVE)
-            .is_some_and(|value| value == "true"),
+            .is_some_and(|value| value == "true")
+            || claim_template::has_old_class(&resources.set, claim),
         leaves: claim
             .annotations()
             .get(names::LEAVES)
@@ -241,8 +242,21 @@ fn pod(resources: &Resources, pod: &PodObject, is_node_ready: Option<bool>) -> P
         problem: problem(pod),
         is_stuck: is_stuck(pod),
         has_crashed: has_crashed(pod),
+        unready_sidecar: unready_sidecar(pod),
         leader_priority: leader_priorities::of_pod(pod),
     }
+}
+
+/// An init container that has ended well counts as ready, so only native sidecars are left of those.
+fn unready_sidecar(pod: &PodObject) -> Option<Arc<str>> {
+    let status = pod.status.as_ref()?;
+    let mut containers = status
+        .container_statuses
+        .iter()
+        .chain(&status.init_container_statuses)
+        .flatten();
+    let found = containers.find(|container| container.name != names::APP && !container.ready)?;
+    Some(found.name.as_str().into())
 }
 
 fn has_crashed(pod: &PodObject) -> bool {

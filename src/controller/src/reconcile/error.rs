@@ -49,6 +49,10 @@ impl From<apply::Error> for RoundError {
                 reason: Reason::EarlierClusterIsBeingDeleted,
                 message: error.to_string(),
             },
+            apply::Error::PodTemplate(_) => Self::Stalled {
+                reason: Reason::Refused,
+                message: error.to_string(),
+            },
             apply::Error::SetTaken(_) | apply::Error::NameTaken(_) => Self::Stalled {
                 reason: Reason::NameTaken,
                 message: error.to_string(),

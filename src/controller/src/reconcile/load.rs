@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{OBJECTS_AGE_MAX, Objects, REQUEUE_STALLED, Reconciler, RoundError};
 use crate::conditions::DEGRADED;
-use crate::crd::QuorateCluster;
+use crate::crd::{OnDelete, QuorateCluster};
 use crate::execute::tasks::report_waiting;
 use crate::facts::REPLICAS_MAX;
 use crate::layout::Layout;
@@ -16,7 +16,9 @@ use crate::observe::resources::{self, Resources};
 use crate::observe::tasks::TaskObjects;
 use crate::progress::Progress;
 use crate::reason::Reason;
-use crate::{apply, bootstrap_guard, claim_protection, ownership, pvc_cleanup, release, volumes};
+use crate::{
+    apply, bootstrap_guard, claim_protection, claim_template, metadata, ownership, pvc_cleanup, release, volumes,
+};
 
 /// The result of loading the objects with the cluster's name.
 pub(super) enum Loaded {
@@ -47,12 +49,15 @@ impl Reconciler {
             report_waiting(&self.namespace, &tasks, &Progress::no_cluster(&self.name)).await?;
         }
         if let Some(owner) = &owner {
-            self.keep_data(owner).await?;
+            self.settle_volumes(owner).await?;
         }
         let set = match (&owner, set) {
             (Some(owner), _) if owner.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
             (_, Some(set)) if set.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
-            (Some(owner), set) => self.maintain_object(owner, set).await?,
+            (Some(owner), set) => {
+                let set = claim_template::finish(&self.namespace, &self.context.defaults, owner, set).await?;
+                self.maintain_object(owner, set).await?
+            }
             // Kubernetes deletes it, because its QuorateCluster no longer exists.
             (None, Some(set)) if resources::owner(&set).is_some() => return Ok(Loaded::Deleting),
             (None, Some(set)) if is_cluster(&set) => self.maintain_release(set).await?,
@@ -69,13 +74,23 @@ impl Reconciler {
                 if volumes::start_over(&self.namespace, owner, &resources).await? {
                     return Ok(Loaded::Changed);
                 }
-                pvc_cleanup::set_claim_owners(&self.namespace, owner, &mut resources).await?;
+                if claim_template::begin(&self.namespace, owner, &resources).await? {
+                    return Ok(Loaded::Changed);
+                }
+                pvc_cleanup::prepare(&self.namespace, owner, &mut resources, self.context.can_read_nodes).await?;
                 ownership::adopt_budget(&self.namespace, &mut resources).await?;
             } else if let Some(budget) = resources
                 .budget
                 .take_if(|budget| ownership::is_part_of(budget, &self.name))
             {
                 resources.budget = Some(release::leave_to_helm(&self.namespace, budget, &["f:minAvailable"]).await?);
+            }
+            match metadata::maintain(&self.namespace, owner.as_ref(), &mut resources)
+                .await
+                .map_err(RoundError::from)
+            {
+                Err(RoundError::Stalled { reason, message }) => self.obstacle = Some((reason, message)),
+                maintained => maintained?,
             }
             if let Some(refusal) = volumes::grow(&self.namespace, owner.as_ref(), &mut resources).await? {
                 self.obstacle = Some((Reason::VolumesKeepTheirSize, refusal));
@@ -92,13 +107,15 @@ impl Reconciler {
     }
 
     /// Comes first, also in a paused cluster, because the user may delete a cluster that the checks have stalled.
-    async fn keep_data(&mut self, owner: &QuorateCluster) -> Result<(), RoundError> {
+    async fn settle_volumes(&mut self, owner: &QuorateCluster) -> Result<(), RoundError> {
         let version = Some((owner.uid(), owner.metadata.generation));
-        if self.kept != version {
+        // Without a finalizer, only their owner lets the volumes go.
+        let needs_owner = owner.spec.storage.on_delete == OnDelete::Delete && !self.context.can_read_nodes;
+        if self.kept != version && !needs_owner {
             pvc_cleanup::keep(&self.namespace, owner).await?;
             self.kept = version;
         }
-        Ok(())
+        Ok(pvc_cleanup::finalize(&self.namespace, owner, self.context.can_read_nodes).await?)
     }
 
     async fn maintain_object(
@@ -159,9 +176,23 @@ impl Reconciler {
         if set.is_none() {
             super::users::require_check(namespace, &self.name).await?;
         }
-        match set {
-            Some(set) if is_current => Ok(set),
-            set => Ok(apply::statefulset(namespace, defaults, owner, set, founders).await?),
+        if let Some(set) = set.as_ref().filter(|_| is_current) {
+            return Ok(set.clone());
+        }
+        let applied = apply::statefulset(namespace, defaults, owner, set.clone(), founders).await;
+        match (applied.map_err(RoundError::from), set) {
+            // The members keep their template, and still get their repairs.
+            (
+                Err(RoundError::Stalled {
+                    reason: Reason::Refused,
+                    message,
+                }),
+                Some(set),
+            ) if resources::owner(&set).is_some() => {
+                self.obstacle = Some((Reason::Refused, message));
+                Ok(set)
+            }
+            (applied, _) => applied,
         }
     }
 

@@ -212,7 +212,7 @@ impl Reconciler {
         all.extend(outage_ahead(statuses));
         all.extend(self.rotation.condition.clone());
         all.push(match &self.obstacle {
-            Some((reason, message)) => ClusterCondition::new(STALLED, true, reason, message),
+            Some((reason, message)) => ClusterCondition::new(STALLED, true, *reason, message),
             None => ClusterCondition::new(
                 STALLED,
                 false,

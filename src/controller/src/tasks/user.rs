@@ -149,7 +149,7 @@ impl User {
             let text = format!("the Secret {ca_name} is missing, so this user has no certificate and no access");
             return Ok(Some(Progress::stalled(Reason::CertificateFault, text)));
         }
-        let desired = match self.entries(&name, layout, &root, &secrets::found(&read, is_own)) {
+        let desired = match self.entries(&name, &resources, &root, &secrets::found(&read, is_own)) {
             Ok(desired) => desired,
             Err(fault) => return Ok(Some(Progress::stalled(Reason::CertificateFault, fault.to_string()))),
         };
@@ -165,7 +165,7 @@ impl User {
             limits: user.spec.limits.clone().unwrap_or_default(),
         };
         if !is_new {
-            self.write(user, &name, entries.clone(), &read).await?;
+            self.write(user, layout, &name, entries.clone(), &read).await?;
         }
         let member = match member {
             Ok(member) => member,
@@ -176,7 +176,7 @@ impl User {
         // The cluster has the password now. Without the Secret, the next round would set another one.
         if matches!(ensured, Ok(None | Some(Obstacle::LimitsPending(_)))) {
             if is_new {
-                self.write(user, &name, entries, &read).await?;
+                self.write(user, layout, &name, entries, &read).await?;
             }
             status.secret = Some(name.clone());
         }
@@ -184,7 +184,7 @@ impl User {
         if let Some(secret) = self.namespace.get::<Secret>(&name).await?
             && secret_metadata::is_own(&secret, user)
         {
-            secret_metadata::maintain(&self.namespace, &secret, user).await?;
+            secret_metadata::maintain(&self.namespace, &secret, user, layout).await?;
         }
         Ok(Some(match ensured {
             Ok(None) => Progress::ready(
@@ -225,10 +225,12 @@ impl User {
     fn entries(
         &self,
         secret: &str,
-        layout: &Layout,
+        resources: &Resources,
         root: &Credentials,
         found: &certificates::Secrets,
     ) -> Result<Desired, CertificateError> {
+        let layout = &resources.layout;
+        let replicas = resources.set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
         let old = found.get(secret);
         let has = |entry: &str| {
             old.and_then(|old| old.entries.get(entry))
@@ -260,7 +262,7 @@ impl User {
             None => drop(entries.insert(CA.to_owned(), root.trusted_ca.clone())),
         }
         let more = [
-            (ENDPOINTS, layout.service_url()),
+            (ENDPOINTS, layout.endpoints(replicas.unsigned_abs())),
             ("username", self.name.clone()),
             (PASSWORD, password.clone()),
         ];
@@ -278,6 +280,7 @@ impl User {
     async fn write(
         &self,
         user: &QuorateUser,
+        layout: &Layout,
         name: &str,
         entries: Entries,
         read: &BTreeMap<String, Secret>,
@@ -286,6 +289,7 @@ impl User {
             return Ok(());
         }
         let metadata = ObjectMeta {
+            labels: Some(layout.common_labels.clone()),
             owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
             ..ObjectMeta::default()
         };

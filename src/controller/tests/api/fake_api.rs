@@ -166,6 +166,19 @@ impl FakeApi {
         });
     }
 
+    /// As `kubectl delete` does: an object with a finalizer stays.
+    pub fn request_deletion(&self, resource: &str, name: &str) {
+        self.edit(resource, name, "kubectl", |object| {
+            object["metadata"]["deletionTimestamp"] = json!("2026-12-23T00:00:00Z");
+        });
+        if self
+            .get(resource, name)
+            .is_some_and(|object| object["metadata"]["finalizers"][0].is_null())
+        {
+            self.remove(resource, name);
+        }
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut Store) -> T) -> T {
         let mut store = self.store.lock().unwrap();
         let done = change(&mut store);
@@ -300,6 +313,15 @@ impl Store {
                         leaving["metadata"]["deletionTimestamp"] = json!("2026-12-23T00:00:00Z");
                         (200, self.write(key, leaving, manager))
                     }
+                    "delete" if body["propagationPolicy"] == "Orphan" => {
+                        for (key, mut object) in self.objects.clone() {
+                            if object["metadata"]["ownerReferences"][0]["uid"] == old["metadata"]["uid"] {
+                                object["metadata"]["ownerReferences"] = json!([]);
+                                self.write(key, object, "kube");
+                            }
+                        }
+                        (200, self.remove(&key).unwrap_or_default())
+                    }
                     "delete" => (200, self.remove(&key).unwrap_or_default()),
                     "update" => (200, self.write(key, body, manager)),
                     _ if subresource == "status" => {
@@ -310,7 +332,12 @@ impl Store {
                     _ => {
                         let mut new = old;
                         merge(&mut new, body);
-                        (200, self.write(key, new, manager))
+                        let new = self.write(key.clone(), new, manager);
+                        let meta = &new["metadata"];
+                        if meta["deletionTimestamp"].is_string() && meta["finalizers"] == json!([]) {
+                            self.remove(&key);
+                        }
+                        (200, new)
                     }
                 }
             }

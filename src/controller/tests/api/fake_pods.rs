@@ -163,22 +163,42 @@ impl FakePods {
             self.api
                 .edit("statefulsets", name, "kube", |set| set["status"] = status);
         }
+        let owner = json!({
+            "apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": set["metadata"]["uid"],
+            "controller": true,
+        });
+        for orphan in pods
+            .iter()
+            .filter(|pod| pod["metadata"]["ownerReferences"] == json!([]))
+        {
+            self.api
+                .edit("pods", orphan["metadata"]["name"].as_str().unwrap(), "kube", |pod| {
+                    pod["metadata"]["ownerReferences"] = json!([owner]);
+                });
+        }
         let labels = &set["spec"]["selector"]["matchLabels"];
         for ordinal in 0..replicas {
             let pod = format!("{name}-{ordinal}");
             let claim = format!("data-{pod}");
             if self.api.get("persistentvolumeclaims", &claim).is_none() {
                 let meta = json!({ "name": claim, "namespace": namespace, "labels": labels });
-                let object = json!({ "metadata": meta, "spec": { "volumeName": format!("pv-{ordinal}") } });
+                let mut object = json!({ "metadata": meta, "spec": { "volumeName": format!("pv-{ordinal}") } });
+                let class = &set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"];
+                if class.is_string() {
+                    object["spec"]["storageClassName"] = class.clone();
+                }
+                if class == "mistyped" {
+                    object["spec"]["volumeName"] = json!("");
+                }
                 self.api.put("", "persistentvolumeclaims", "kube", object);
             }
-            if self.api.get("pods", &pod).is_none() {
+            // In place of a pod that stays pending.
+            let is_bound = self.api.get("persistentvolumeclaims", &claim).unwrap()["spec"]["volumeName"] != "";
+            if !is_bound {
+                self.api.remove("pods", &pod);
+            } else if self.api.get("pods", &pod).is_none() {
                 let mut labels = labels.clone();
                 labels["controller-revision-hash"] = json!(revision);
-                let owner = json!({
-                    "apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": set["metadata"]["uid"],
-                    "controller": true,
-                });
                 let object = json!({
                     "metadata": { "name": pod, "namespace": namespace, "labels": labels, "ownerReferences": [owner] },
                     "spec": { "nodeName": format!("node-{ordinal}"), "containers": [] },

@@ -11,6 +11,8 @@ mod isolation;
 mod monitoring;
 mod other_tools;
 mod placement;
+mod platform;
+mod storage_class;
 mod tasks;
 mod user_checks;
 mod volumes;

@@ -43,7 +43,8 @@ async fn an_object_that_is_created_again_smaller_keeps_the_old_volumes() {
             "{}",
             fixture.condition(kind)
         );
-        fixture.api.remove("quorateclusters", "kv");
+        fixture.api.request_deletion("quorateclusters", "kv");
+        pass(10).await;
         assert_eq!(fixture.api.all(CLAIMS), old);
     }
 }
@@ -180,13 +181,43 @@ async fn a_return_to_keep_holds_also_in_a_cluster_that_is_paused_or_stalled() {
         let (fixture, _controller) = Fixture::serving(3).await;
         fixture.create_cluster(json!({ "storage": { "onDelete": "Delete" } }));
         pass(60).await;
-        let claim = fixture.api.get(CLAIMS, "data-kv-0").unwrap();
-        assert_eq!(claim["metadata"]["ownerReferences"][0]["kind"], "QuorateCluster");
+        // As release 0.5.0 has left it.
+        let uid = fixture.api.get("quorateclusters", "kv").unwrap()["metadata"]["uid"].take();
+        let owner = json!({ "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateCluster", "name": "kv", "uid": uid });
+        for (resource, name) in [(CLAIMS, "data-kv-0"), ("secrets", "kv-ca")] {
+            fixture.api.edit(resource, name, names::MANAGER, |object| {
+                object["metadata"]["ownerReferences"] = json!([owner]);
+            });
+        }
         spec["storage"] = json!({ "onDelete": "Keep" });
         fixture.create_cluster(spec.clone());
         pass(10).await;
         fixture.api.remove("quorateclusters", "kv");
         assert_eq!(fixture.api.all(CLAIMS).len(), 3, "{spec}");
         assert!(fixture.api.get("secrets", "kv-ca").is_some(), "{spec}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_policy_at_the_deletion_counts_although_the_controller_was_down() {
+    for (policy, orphans, left) in [("Keep", false, 3), ("Delete", false, 0), ("Delete", true, 3)] {
+        let (fixture, running) = Fixture::serving(3).await;
+        fixture.create_cluster(json!({ "storage": { "onDelete": "Delete" } }));
+        pass(60).await;
+        drop(running);
+        fixture.api.edit("quorateclusters", "kv", "kubectl", |cluster| {
+            cluster["spec"]["storage"]["onDelete"] = policy.into();
+        });
+        if orphans {
+            fixture.api.edit("statefulsets", "kv", "kube", |set| {
+                set["metadata"]["ownerReferences"] = json!([])
+            });
+        }
+        fixture.api.request_deletion("quorateclusters", "kv");
+        let _controller = controller(&fixture.api, &fixture.pods, "b");
+        pass(120).await;
+        assert!(fixture.api.get("quorateclusters", "kv").is_none(), "{policy}");
+        assert_eq!(fixture.api.all(CLAIMS).len(), left, "{policy}");
+        assert_eq!(fixture.api.get("secrets", "kv-ca").is_some(), left > 0, "{policy}");
     }
 }

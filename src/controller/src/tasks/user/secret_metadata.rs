@@ -11,6 +11,8 @@ use serde_json::json;
 use crate::certificates::ENDPOINTS;
 use crate::crd::QuorateUser;
 use crate::kubernetes::{Error, Namespace};
+use crate::layout::Layout;
+use crate::objects::names;
 
 /// A digest of the template that was applied last. It reveals that a key was removed from the template.
 const TEMPLATE: &str = "quorate.io/secret-template";
@@ -35,8 +37,14 @@ fn is_orphan(secret: &Secret, user: &QuorateUser) -> bool {
 }
 
 /// Adopts the Secret, and applies the user's template. Labels and annotations of others stay.
-pub async fn maintain(namespace: &Namespace, secret: &Secret, user: &QuorateUser) -> Result<(), Error> {
+pub async fn maintain(
+    namespace: &Namespace,
+    secret: &Secret,
+    user: &QuorateUser,
+    layout: &Layout,
+) -> Result<(), Error> {
     let mut template = user.spec.secret_template.clone().unwrap_or_default();
+    template.labels = names::with_labels(&layout.common_labels, template.labels);
     if !template.labels.is_empty() || !template.annotations.is_empty() {
         let applied = digest(json!(template).to_string().as_bytes());
         template.annotations.insert(TEMPLATE.to_owned(), applied);
