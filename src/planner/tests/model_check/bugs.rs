@@ -259,6 +259,6 @@ pub const PROMISE_BUGS: [(&str, Rules, &str); 5] = [
             },
             ..REAL
         },
-        "or that holds a member",
+        "a member that has not moved",
     ),
 ];
