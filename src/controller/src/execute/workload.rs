@@ -9,11 +9,12 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::kubernetes::{Error, ErrorKind, Namespace, Object, or_default};
-use crate::objects::jobs::JobPod;
+use crate::objects::jobs::{JobPod, OWNER_LABEL, WORKLOAD_LABEL};
 use crate::objects::names;
 use crate::observe::jobs;
 use crate::ownership::{self, NameConflict};
 use crate::progress::Progress;
+use crate::reason::Reason;
 
 const HASH: &str = "quorate.io/hash";
 
@@ -58,7 +59,7 @@ impl<'a> Workload<'a> {
         match self.namespace.get::<K>(&self.name).await? {
             Some(found) if found.meta().deletion_timestamp.is_some() => {
                 return Ok(Err(Progress::working(
-                    "Starting",
+                    Reason::Starting,
                     format!("waits until {} is deleted", self.name),
                 )));
             }
@@ -70,7 +71,7 @@ impl<'a> Workload<'a> {
             Some(found) if is_orphan(&found, cluster) => {}
             Some(found) if !self.owns(&found) => {
                 return Ok(Err(Progress::stalled(
-                    "NameTaken",
+                    Reason::NameTaken,
                     NameConflict::by(&found).to_string(),
                 )));
             }
@@ -79,7 +80,12 @@ impl<'a> Workload<'a> {
             }
             _ => {}
         }
-        let labels = labels(cluster);
+        // A platform that demands labels of pods demands them of their owners too.
+        let pod = spec.pointer("/jobTemplate/spec").unwrap_or(&spec);
+        let mut of_pod: BTreeMap<String, String> =
+            serde_json::from_value(pod["template"]["metadata"]["labels"].clone()).unwrap_or_default();
+        of_pod.retain(|key, _| key != WORKLOAD_LABEL && key != OWNER_LABEL);
+        let labels = names::with_labels(&of_pod, labels(cluster));
         let metadata = json!({
             "name": self.name, "labels": labels, "annotations": { HASH: hash }, "ownerReferences": [self.owner],
         });

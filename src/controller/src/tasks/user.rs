@@ -24,6 +24,7 @@ use crate::members::{Account, Credentials, Member, Obstacle};
 use crate::observe::{MemberClients, Resources, assemble};
 use crate::ownership::NameConflict;
 use crate::progress::Progress;
+use crate::reason::Reason;
 use crate::reconcile::Context;
 use crate::secrets::{self, PASSWORD};
 
@@ -103,7 +104,7 @@ impl User {
         let layout = &resources.layout;
         let waits = |cause: &str| {
             Ok(Some(Progress::working(
-                "WaitsForCluster",
+                Reason::WaitsForCluster,
                 format!("waits for {cluster}: {cause}"),
             )))
         };
@@ -130,7 +131,7 @@ impl User {
         let is_own = |secret: &Secret| secret_metadata::is_own(secret, user);
         if let Some(foreign) = read.get(&name).filter(|secret| !is_own(secret)) {
             return Ok(Some(Progress::stalled(
-                "NameTaken",
+                Reason::NameTaken,
                 NameConflict::by(foreign).to_string(),
             )));
         }
@@ -146,11 +147,11 @@ impl User {
                 return waits(&cause);
             }
             let text = format!("the Secret {ca_name} is missing, so this user has no certificate and no access");
-            return Ok(Some(Progress::stalled("CertificateFault", text)));
+            return Ok(Some(Progress::stalled(Reason::CertificateFault, text)));
         }
-        let desired = match self.entries(&name, layout, &root, &secrets::found(&read, is_own)) {
+        let desired = match self.entries(&name, &resources, &root, &secrets::found(&read, is_own)) {
             Ok(desired) => desired,
-            Err(fault) => return Ok(Some(Progress::stalled("CertificateFault", fault.to_string()))),
+            Err(fault) => return Ok(Some(Progress::stalled(Reason::CertificateFault, fault.to_string()))),
         };
         let entries = desired.changes;
         // A new Secret comes last, because its certificate would have all rights in a cluster without authentication.
@@ -164,7 +165,7 @@ impl User {
             limits: user.spec.limits.clone().unwrap_or_default(),
         };
         if !is_new {
-            self.write(user, &name, entries.clone(), &read).await?;
+            self.write(user, layout, &name, entries.clone(), &read).await?;
         }
         let member = match member {
             Ok(member) => member,
@@ -175,7 +176,7 @@ impl User {
         // The cluster has the password now. Without the Secret, the next round would set another one.
         if matches!(ensured, Ok(None | Some(Obstacle::LimitsPending(_)))) {
             if is_new {
-                self.write(user, &name, entries, &read).await?;
+                self.write(user, layout, &name, entries, &read).await?;
             }
             status.secret = Some(name.clone());
         }
@@ -183,16 +184,16 @@ impl User {
         if let Some(secret) = self.namespace.get::<Secret>(&name).await?
             && secret_metadata::is_own(&secret, user)
         {
-            secret_metadata::maintain(&self.namespace, &secret, user).await?;
+            secret_metadata::maintain(&self.namespace, &secret, user, layout).await?;
         }
         Ok(Some(match ensured {
             Ok(None) => Progress::ready(
-                "Created",
+                Reason::Created,
                 format!("the Secret {name} has the endpoints and the credentials"),
             ),
             Ok(Some(Obstacle::LimitsPending(cause))) => return waits(&format!("the limits are not applied: {cause}")),
             Ok(Some(Obstacle::AuthDisabled)) => Progress::stalled(
-                "AuthDisabled",
+                Reason::AuthDisabled,
                 format!(
                     "every client of {cluster} has all rights: set its clients.requireAuth. If that is set, \
                      root has disabled authentication: run `etcdctl auth enable`"
@@ -203,7 +204,7 @@ impl User {
                     "{cluster} has a user {} already: delete it, or choose another name",
                     self.name
                 );
-                Progress::stalled("UserTaken", text)
+                Progress::stalled(Reason::UserTaken, text)
             }
             Err(error) => return waits(&error.to_string()),
         }))
@@ -224,10 +225,12 @@ impl User {
     fn entries(
         &self,
         secret: &str,
-        layout: &Layout,
+        resources: &Resources,
         root: &Credentials,
         found: &certificates::Secrets,
     ) -> Result<Desired, CertificateError> {
+        let layout = &resources.layout;
+        let replicas = resources.set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
         let old = found.get(secret);
         let has = |entry: &str| {
             old.and_then(|old| old.entries.get(entry))
@@ -259,7 +262,7 @@ impl User {
             None => drop(entries.insert(CA.to_owned(), root.trusted_ca.clone())),
         }
         let more = [
-            (ENDPOINTS, layout.service_url()),
+            (ENDPOINTS, layout.endpoints(replicas.unsigned_abs())),
             ("username", self.name.clone()),
             (PASSWORD, password.clone()),
         ];
@@ -277,6 +280,7 @@ impl User {
     async fn write(
         &self,
         user: &QuorateUser,
+        layout: &Layout,
         name: &str,
         entries: Entries,
         read: &BTreeMap<String, Secret>,
@@ -285,6 +289,7 @@ impl User {
             return Ok(());
         }
         let metadata = ObjectMeta {
+            labels: Some(layout.common_labels.clone()),
             owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
             ..ObjectMeta::default()
         };
