@@ -104,8 +104,8 @@ impl EtcdDirectory {
             return Ok(None);
         }
         let paths = Paths::new(root, wal_dir);
-        let swap = Swap::lock(&paths)?;
-        swap.finish()?;
+        let mut swap = Swap::lock(&paths)?;
+        swap.resume(&paths)?;
         if !paths.holds_etcd() {
             return Ok(None);
         }

@@ -201,7 +201,14 @@ fn a_kill_at_each_step_leaves_a_linked_log_on_its_disk() {
     let (link, disk) = (node.config.data_dir().join("member/wal"), dir.path().join("disk"));
     std::fs::rename(&link, &disk).unwrap();
     std::os::unix::fs::symlink("../../disk", &link).unwrap();
-    node.restart();
+    let unmounted = dir.path().join("unmounted");
+    std::fs::rename(&disk, &unmounted).unwrap();
+    launch_as(&mut node, &binary());
+    assert_eq!(node.wait_exit(LIMIT).code(), Some(1));
+    assert!(node.log().contains("mount the disk of the log"), "{}", node.tail());
+    std::fs::rename(&unmounted, &disk).unwrap();
+    launch_as(&mut node, &Binary::oracle());
+    node.wait_ready();
     kill_at_each_step(node, &[]);
     assert_eq!(link.canonicalize().unwrap(), disk.canonicalize().unwrap());
     assert!(disk.join("wal.quorate/0000000000000001.wal").exists());

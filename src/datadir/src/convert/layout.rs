@@ -53,5 +53,10 @@ pub fn refuse_mounts(paths: &Paths) -> Result<()> {
             dir.display()
         );
     }
+    ensure!(
+        !paths.wal.is_symlink() || paths.wal.exists(),
+        "the link {} leads nowhere: mount the disk of the log",
+        paths.wal.display()
+    );
     Ok(())
 }

@@ -82,6 +82,14 @@ impl Swap {
         })
     }
 
+    /// Finishes an interrupted swap, as [`Self::finish`] does. Only then `member/` shows where the log is.
+    pub fn resume(&mut self, paths: &Paths) -> Result<Option<(Direction, PathBuf)>> {
+        let finished = self.finish()?;
+        self.log_link = layout::log_link(paths);
+        self.paths = layout::normalized(paths);
+        Ok(finished)
+    }
+
     pub fn root(&self) -> &Path {
         &self.paths.root
     }
@@ -137,7 +145,7 @@ impl Swap {
     }
 
     /// Does the steps that are missing. Returns the direction and the new path of the old member, if a swap was decided.
-    pub fn finish(&self) -> Result<Option<(Direction, PathBuf)>> {
+    fn finish(&self) -> Result<Option<(Direction, PathBuf)>> {
         if !Self::is_unfinished(&self.paths) {
             return Ok(None);
         }
@@ -155,7 +163,8 @@ impl Swap {
         if staged.exists() {
             let link = self.log_link.as_ref().map(|name| staged.join(name));
             // Once the link exists, the staged log is the real one, which must not be moved onto itself.
-            if !self.paths.wal.starts_with(&self.paths.member) && !link.as_deref().is_some_and(Path::is_symlink) {
+            let is_linked = entries(&staged)?.iter().any(|name| staged.join(name).is_symlink());
+            if !self.paths.wal.starts_with(&self.paths.member) && !is_linked {
                 self.swap_separate_log(direction, suffix, &staged)?;
                 link.map_or(Ok(()), |link| self.link_log(&staged, &link))?;
             }

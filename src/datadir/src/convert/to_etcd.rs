@@ -65,13 +65,13 @@ pub struct Written {
 pub fn to_etcd(location: &Location, alone: bool, is_dry_run: bool) -> Result<Option<Reverted>> {
     let root = &location.data_dir;
     let wal_dir = location.wal_dir.as_deref();
-    let swap = Swap::lock(&Paths::new(root, wal_dir))?;
+    let mut swap = Swap::lock(&Paths::new(root, wal_dir))?;
     ensure!(
         !(is_dry_run && Swap::is_unfinished(&Paths::new(root, wal_dir))),
         "an exchange of the files in {} was interrupted, and a dry run can't finish it: repeat the command that began it",
         root.display()
     );
-    if let Some((Direction::ToEtcd, kept)) = swap.finish()? {
+    if let Some((Direction::ToEtcd, kept)) = swap.resume(&Paths::new(root, wal_dir))? {
         return Ok(Some(Reverted {
             kept: Some(kept),
             way: Way::Resumed,

@@ -35,6 +35,7 @@ use super::{Error, Observer};
 pub(super) use bulk_writer::BulkWriter;
 pub(super) use checksummed::{Checksummed, check_superblock, write_format};
 pub use file::{FileDisk, FileLocation, UnnamedLocation};
+pub(super) use free_pages::Trimmed;
 
 /// One growing array of bytes with a reserve of space beside it.
 pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
@@ -64,7 +65,7 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     }
     /// Replaces a range by zeros. Its blocks may be given back to the disk.
     fn clear(&self, offset: u64, len: u64) -> io::Result<()>;
-    /// Gives the blocks of a range back to the volume, if that is possible. Its bytes are undefined afterwards, and the length
+    /// Gives the blocks of a range back to the volume, if that is possible. Each of its bytes stays or becomes zero, and the length
     /// of the array stays. Returns false if it has given nothing back.
     fn trim(&self, _range: Range<u64>) -> io::Result<bool> {
         Ok(false)

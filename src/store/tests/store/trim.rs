@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_store::backend::disk::Disk;
 use quorate_store::backend::{Backend, Change, Options, RowId};
@@ -133,4 +134,22 @@ fn trims_between_random_commits_spare_all_readers() {
             .compare(&open(&file.disk).unwrap().0.view().unwrap())
             .unwrap();
     }
+}
+
+/// An old reader keeps the volume short, while others come and go.
+#[test]
+fn reads_start_no_further_trims() {
+    let mut file = Filled::new();
+    let reader = file.backend.view().unwrap();
+    file.remove_most();
+    file.fill_volume();
+    file.commit(Change::default());
+    let syncs = file.disk.syncs();
+    let mut views = [file.backend.view().unwrap(), file.backend.view().unwrap()];
+    for nth in 0..200 {
+        views[nth % 2] = file.backend.view().unwrap();
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert!(file.disk.syncs() <= syncs + 8, "{} syncs", file.disk.syncs() - syncs);
+    drop(reader);
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::Committer;
 use crate::backend::database;
+use crate::backend::disk::Trimmed;
 use crate::backend::error::{Context, Error};
 use crate::backend::shared::Role;
 
@@ -57,37 +58,42 @@ impl Committer {
 
     fn should_trim(&mut self) -> bool {
         let volume = self.shared.volume();
+        if !volume.should_trim() {
+            self.exhausted = None;
+            return false;
+        }
         let has_changed = self.exhausted.as_mut().is_none_or(|last| {
             last.free_pages = last.free_pages.min(volume.free_pages());
-            volume.free_pages() >= last.free_pages + TRIM_BYTES_MIN
-                || Arc::strong_count(&self.in_use) < last.held_commits
+            let has_lost_reader = Arc::strong_count(&self.in_use) < last.held_commits;
+            has_lost_reader || volume.free_pages() >= last.free_pages + TRIM_BYTES_MIN
         });
-        has_changed && volume.should_trim() && volume.free_pages() >= TRIM_BYTES_MIN
+        has_changed && volume.free_pages() >= TRIM_BYTES_MIN
     }
 
     /// Gives free pages back to the volume, so that the reserve and the log can have them.
     fn trim(&mut self) -> Result<(), Error> {
         let disk = self.shared.disk.load_full();
+        // Counted first, because each read in progress holds one more commit afterwards, and its end would start the next trim.
+        let held_commits = Arc::strong_count(&self.in_use);
         for round in 0..=EMPTY_COMMITS_MAX {
             if round > 0 {
+                let volume = self.shared.volume();
+                if !volume.should_trim() || volume.spare() < EMPTY_COMMIT_BYTES {
+                    break;
+                }
                 database::begin(&self.db)?.commit().during("free replaced pages")?;
             }
             // Nothing depends on the holes. If the disk is faulty, the next commit or the scrub reports that.
-            let _ = disk.trim(TRIM_BYTES_MAX);
+            let trimmed = disk.trim(TRIM_BYTES_MAX).unwrap_or(Trimmed::AllFreePages);
+            if round == 0 && trimmed == Trimmed::Nothing {
+                continue;
+            }
             self.publish()?;
             self.restore_reserve();
-            let volume = self.shared.volume();
-            if !volume.should_trim() {
-                self.exhausted = None;
-                break;
-            }
-            self.exhausted = Some(Exhausted {
-                free_pages: volume.free_pages(),
-                held_commits: Arc::strong_count(&self.in_use),
+            self.exhausted = (trimmed == Trimmed::AllFreePages).then(|| Exhausted {
+                free_pages: self.shared.volume().free_pages(),
+                held_commits,
             });
-            if volume.spare() < EMPTY_COMMIT_BYTES {
-                break;
-            }
         }
         Ok(())
     }

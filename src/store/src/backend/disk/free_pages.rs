@@ -50,23 +50,34 @@ impl Settled {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::backend) enum Trimmed {
+    /// The free pages are known only after the next commit.
+    Nothing,
+    Enough,
+    AllFreePages,
+}
+
 impl WaitingDisk {
-    /// Punches holes for free pages until the file takes `bytes` less. It begins at the end, which redb reuses last. It does
-    /// nothing before the first commit of this process. No commit may run meanwhile.
-    pub fn trim(&self, bytes: u64) -> io::Result<()> {
+    /// Punches holes for free pages until the file takes `bytes` less. It begins at the end, which redb reuses last. No commit
+    /// may run meanwhile.
+    pub fn trim(&self, bytes: u64) -> io::Result<Trimmed> {
         let state = self.settled.0.lock();
         if !state.is_settled {
-            return Ok(());
+            return Ok(Trimmed::Nothing);
         }
         let goal = self.disk.allocated()?.saturating_sub(bytes);
+        let mut trimmed = Trimmed::AllFreePages;
         each_free_run(&Trees::read(self.reader())?, |pages| {
             for range in file_ranges(pages).rev() {
                 if self.disk.trim(range)? && self.disk.allocated()? <= goal {
+                    trimmed = Trimmed::Enough;
                     return Ok(ControlFlow::Break(()));
                 }
             }
             Ok(ControlFlow::Continue(()))
-        })
+        })?;
+        Ok(trimmed)
     }
 }
 
