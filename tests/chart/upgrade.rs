@@ -287,7 +287,17 @@ pub fn no_upgrade_restarts_a_pod_whose_claim_is_deleted(server: &Server) {
         "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "8Gi" } } },
     });
     server.request("POST", claims, Some(&claim)).unwrap();
-    server.helm("upgrade", "doomed", &QUORATE.path(), &values).unwrap();
+    // Without the values, it is as if a post-renderer had added the label.
+    server
+        .helm("upgrade", "doomed", &QUORATE.path(), &[r#"storage={"labels":{}}"#])
+        .unwrap();
+    let changed = server.helm(
+        "upgrade",
+        "doomed",
+        &QUORATE.path(),
+        &[r#"storage={"labels":{"a":"c"}}"#],
+    );
+    assert!(changed.unwrap_err().contains("fixed at the installation"));
     server
         .request("DELETE", &format!("{claims}/data-doomed-0"), None)
         .unwrap();

@@ -126,13 +126,22 @@ resources:
 {{- define "quorate.claimMetadata" -}}
 {{- $selector := include "quorate.selector" . -}}
 {{- $labels := include "quorate.overridden" (list $selector (omit .Values.storage.labels "app.kubernetes.io/name" "app.kubernetes.io/instance")) -}}
+{{- $annotations := .Values.storage.annotations -}}
+{{- /* A post-renderer or a webhook may have added to the template. */ -}}
 {{- range dig "spec" "volumeClaimTemplates" list (include "quorate.live" . | fromJson) -}}
-{{- if not (and (deepEqual .metadata.labels (fromYaml $labels)) (eq (.metadata.annotations | default dict | toJson) (toJson $.Values.storage.annotations))) -}}
+{{- $live := .metadata -}}
+{{- range $field, $wanted := dict "labels" (fromYaml $labels) "annotations" $annotations -}}
+{{- range $key, $value := $wanted -}}
+{{- if ne (toString $value) (get (get $live $field | default dict) $key) -}}
 {{- fail "storage.labels and storage.annotations are fixed at the installation: leave them, and change the claims with kubectl" -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+{{- $labels = toYaml $live.labels -}}
+{{- $annotations = $live.annotations -}}
+{{- end -}}
 labels: {{- $labels | nindent 2 }}
-{{- with .Values.storage.annotations }}
+{{- with $annotations }}
 annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}

@@ -1,5 +1,8 @@
 {{- $name := include "quorate.name" . }}
 {{- $args := include "quorate.args" . | fromYamlArray }}
+{{- $override := deepCopy .Values.podTemplate }}
+{{- /* Kubernetes copies the name to this older field, and back. If nobody owned that one, the name could never be removed. */}}
+{{- with dig "spec" "serviceAccountName" "" $override }}{{ $_ := set $override.spec "serviceAccount" . }}{{ end }}
 {{- $taken := concat $args (list "--initial-cluster" "--expect-cluster-id" "--config-file" "--restored-cluster-id" "--superseded-lineages") }}
 {{- $given := list }}
 {{- range .Values.extraArgs }}{{ $given = append $given (regexFind "^--[^=]+" .) }}{{ end }}
@@ -63,7 +66,7 @@ spec:
   {{- end }}
   selector:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}
-  template: {{- include "quorate.overridden" (list (include "quorate.memberPod" (list . $args $taken)) .Values.podTemplate) | nindent 4 }}
+  template: {{- include "quorate.overridden" (list (include "quorate.memberPod" (list . $args $taken)) $override) | nindent 4 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

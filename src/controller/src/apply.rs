@@ -168,7 +168,7 @@ pub async fn statefulset(
             .as_mut()
             .and_then(|spec| spec.template.spec.as_mut()?.security_context.as_mut())
     {
-        let overridden = pod_template::parse(owner.spec.pod_template.as_ref())?.spec;
+        let overridden = pod_template::apply(Default::default(), owner.spec.pod_template.as_ref())?.spec;
         let overridden = overridden.and_then(|pod| pod.security_context?.se_linux_options);
         security.se_linux_options.clone_from(&owner.spec.pod.se_linux_options);
         security.se_linux_options.merge_from(overridden);

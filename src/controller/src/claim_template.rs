@@ -22,7 +22,12 @@ use crate::observe::resources::{self, Resources};
 use crate::volumes::{class, template};
 
 /// Returns whether it has deleted the StatefulSet.
-pub async fn begin(namespace: &Namespace, owner: &QuorateCluster, resources: &Resources) -> Result<bool, Error> {
+pub async fn begin(
+    namespace: &Namespace,
+    defaults: &Defaults,
+    owner: &QuorateCluster,
+    resources: &Resources,
+) -> Result<bool, Error> {
     let set = &resources.set;
     let differs = template(set).is_some_and(|old| is_outdated(old, &owner.spec.storage));
     // A switch needs the StatefulSet to start the pods again.
@@ -39,6 +44,10 @@ pub async fn begin(namespace: &Namespace, owner: &QuorateCluster, resources: &Re
         spec: set.spec.clone(),
         status: None,
     };
+    // Without a StatefulSet, no lost pod would come back.
+    namespace
+        .check_creation(&successor(defaults, owner, copy.clone()))
+        .await?;
     save(namespace, owner, Some(json!(copy).to_string())).await?;
     namespace.delete_without_dependents(set).await?;
     Ok(true)
@@ -57,15 +66,19 @@ pub async fn finish(
     // An export of the cluster brings the annotation along.
     let is_own = |copy: &StatefulSet| resources::owner(copy) == owner.metadata.uid.as_deref();
     if set.is_none()
-        && let Some(mut copy) = serde_json::from_str::<StatefulSet>(saved).ok().filter(is_own)
+        && let Some(copy) = serde_json::from_str::<StatefulSet>(saved).ok().filter(is_own)
     {
-        copy.metadata.name = Some(owner.name_any());
-        let claim = template(&copy).map(|old| wanted(defaults, owner, old));
-        copy.spec.get_or_insert_default().volume_claim_templates = claim.map(|claim| vec![claim]);
-        set = Some(namespace.apply(&copy).await?);
+        set = Some(namespace.apply(&successor(defaults, owner, copy)).await?);
     }
     save(namespace, owner, None).await?;
     Ok(set)
+}
+
+fn successor(defaults: &Defaults, owner: &QuorateCluster, mut copy: StatefulSet) -> StatefulSet {
+    copy.metadata.name = Some(owner.name_any());
+    let claim = template(&copy).map(|old| wanted(defaults, owner, old));
+    copy.spec.get_or_insert_default().volume_claim_templates = claim.map(|claim| vec![claim]);
+    copy
 }
 
 /// Whether the user has asked for another class than the claim has. A claim that differs for another reason stays, because

@@ -150,6 +150,20 @@ impl Namespace {
         with_timeout(&call, self.api::<K>().create(&params, object)).await
     }
 
+    /// Whether Kubernetes would accept this object once its namesake is gone. It checks the name last.
+    pub async fn check_creation<K: Object>(&self, object: &K) -> Result<(), Error> {
+        let name = object.meta().name.as_deref().unwrap_or_default();
+        let call = format!("create {} {name}", K::kind(&()));
+        let params = PostParams {
+            dry_run: true,
+            field_manager: Some(MANAGER.to_owned()),
+        };
+        match with_timeout(&call, self.api::<K>().create(&params, object)).await {
+            Err(error) if error.kind != ErrorKind::Conflict => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Replaces the object, unless it has changed since it was read.
     pub async fn replace<K: Object>(&self, name: &str, object: &K) -> Result<K, Error> {
         let call = format!("replace {} {name}", K::kind(&()));

@@ -28,8 +28,6 @@ pub async fn grow(
         let name = claim.name_any();
         let ordinal = resources.layout.claim_ordinal(claim);
         let is_used = ordinal.is_some_and(|ordinal| ordinal.0 < replicas.unsigned_abs());
-        // The old class may allow no growth, and the claim is about to be replaced.
-        let is_used = is_used && !has_old_class(&resources.set, claim);
         let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
         if !is_used || phase != Some("Bound") || requested_bytes(claim).is_none_or(|bytes| bytes >= wanted) {
             continue;
@@ -43,6 +41,10 @@ pub async fn grow(
             json!({ "metadata": { "uid": claim.uid() }, "spec": { "resources": { "requests": { "storage": size } } } });
         match namespace.merge(&name, &patch).await {
             Err(error) if matches!(error.kind, ErrorKind::Forbidden | ErrorKind::Invalid) => {
+                // The user may have changed the class for this very reason.
+                if has_old_class(&resources.set, claim) {
+                    continue;
+                }
                 return Ok(Some(format!(
                     "the claim {name} can't grow: {}. Set allowVolumeExpansion in its storage class, or set \
                      storage.size back",

@@ -127,7 +127,7 @@ fn platform_template() -> Value {
             "initContainers": [{ "name": "proxy", "image": "proxy", "restartPolicy": "Always" }],
             "volumes": [{ "name": "logs", "emptyDir": {} }],
             "topologySpreadConstraints": [
-                { "topologyKey": "kubernetes.io/hostname", "maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule" },
+                { "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule" },
                 { "topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway" },
             ],
         },
@@ -243,6 +243,8 @@ fn an_override_adds_to_the_members_pod_and_jobs_pass_the_same_policies() {
     assert_eq!(member["volumeMounts"].as_array().unwrap().len(), 5);
     assert_eq!(pod["containers"][1]["name"], "shipper");
     assert!(pod["topologySpreadConstraints"][0]["labelSelector"].is_object());
+    assert_eq!(pod["topologySpreadConstraints"][0]["maxSkew"], 1);
+    assert_eq!(pod["serviceAccount"], "kv");
 
     let mut backup = jobs::JobPod::new(&serde_json::from_value(set).unwrap(), "a", "u", &Default::default());
     backup.open_store(&serde_json::from_value(json!({ "claim": "backups" })).unwrap());
@@ -304,7 +306,9 @@ fn both_forms_refuse_an_override_of_what_a_member_needs() {
         ),
     ] {
         let expected = format!("podTemplate can't set {what}");
-        let refusal = pod_template::parse(Some(&template)).unwrap_err().to_string();
+        let refusal = pod_template::apply(Default::default(), Some(&template))
+            .unwrap_err()
+            .to_string();
         assert!(refusal.contains(&expected), "{refusal}");
         let Some(output) = render(&json!({ "podTemplate": template })) else {
             continue;
@@ -312,7 +316,7 @@ fn both_forms_refuse_an_override_of_what_a_member_needs() {
         let refusal = String::from_utf8_lossy(&output.stderr);
         assert!(refusal.contains(&expected), "{refusal}");
     }
-    let mistyped = pod_template::parse(Some(&member("resource", json!({})))).unwrap_err();
+    let mistyped = pod_template::apply(Default::default(), Some(&member("resource", json!({})))).unwrap_err();
     assert!(
         mistyped
             .to_string()

@@ -60,6 +60,7 @@ impl JobPod {
             "tolerations",
             "priorityClassName",
             "serviceAccountName",
+            "serviceAccount",
             "runtimeClassName",
             "schedulerName",
             "hostUsers",
@@ -143,6 +144,7 @@ impl JobPod {
         }
         if let Some(account) = &store.service_account_name {
             self.template["spec"]["serviceAccountName"] = json!(account);
+            self.template["spec"]["serviceAccount"] = json!(account);
         }
         if store.service_account_name.is_some() && store.url.as_ref().is_some_and(|url| url.starts_with("az://")) {
             self.template["metadata"]["labels"]["azure.workload.identity/use"] = "true".into();

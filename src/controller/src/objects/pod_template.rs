@@ -40,17 +40,47 @@ pub enum Error {
     Setting(String),
 }
 
-/// The result is for [`k8s_openapi::DeepMerge`], which merges lists by the keys that Kubernetes uses.
-pub fn parse(given: Option<&Value>) -> Result<PodTemplateSpec, Error> {
+/// Changes `template` as `kubectl patch` would. [`k8s_openapi::DeepMerge`] is unfit: it replaces `nodeSelector` as a whole, and
+/// sets each required field that the override omits to zero.
+pub fn apply(template: PodTemplateSpec, given: Option<&Value>) -> Result<PodTemplateSpec, Error> {
     let Some(given) = given else {
-        return Ok(PodTemplateSpec::default());
+        return Ok(template);
     };
-    let template: PodTemplateSpec = serde_json::from_value(given.clone()).map_err(Error::Malformed)?;
-    if let Some(path) = dropped(given, &json!(template)) {
+    let parsed: PodTemplateSpec = serde_json::from_value(given.clone()).map_err(Error::Malformed)?;
+    if let Some(path) = dropped(given, &json!(parsed)) {
         return Err(Error::Unknown(path));
     }
     check(given)?;
-    Ok(template)
+    let mut merged = json!(template);
+    merge(&mut merged, "", given);
+    // Kubernetes copies the name to this older field, and back. If nobody owned that one, the name could never be removed.
+    merged["spec"]["serviceAccount"] = merged["spec"]["serviceAccountName"].clone();
+    serde_json::from_value(merged).map_err(Error::Malformed)
+}
+
+fn merge(old: &mut Value, field: &str, new: &Value) {
+    let key = match field {
+        "containers" | "initContainers" | "env" | "volumes" | "imagePullSecrets" => Some("name"),
+        "volumeMounts" => Some("mountPath"),
+        "topologySpreadConstraints" => Some("topologyKey"),
+        _ => None,
+    };
+    match (old, new, key) {
+        (Value::Object(old), Value::Object(new), _) => {
+            for (field, new) in new {
+                merge(old.entry(field.as_str()).or_insert(Value::Null), field, new);
+            }
+        }
+        (Value::Array(old), Value::Array(new), Some(key)) => {
+            for item in new {
+                match old.iter_mut().find(|old| old[key] == item[key]) {
+                    Some(same) => merge(same, "", item),
+                    None => old.push(item.clone()),
+                }
+            }
+        }
+        (old, new, _) => *old = new.clone(),
+    }
 }
 
 /// The path of a field that the type of a pod template has not kept.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::DeepMerge as _;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapEnvSource, Container, ContainerPort, EnvFromSource, EnvVar, EnvVarSource, KeyToPath,
@@ -62,7 +61,7 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> Result<StatefulSe
     metadata.annotations = Some(annotations.map(|(key, value)| (key.to_owned(), value)).collect());
     let options = &cluster.spec.pod;
     let labels = names::with_labels(common, options.labels.clone());
-    let mut template = PodTemplateSpec {
+    let template = PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(names::with_labels(&labels, names::selector(&cluster.name))),
             annotations: Some(options.annotations.clone()).filter(|annotations| !annotations.is_empty()),
@@ -70,7 +69,7 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> Result<StatefulSe
         }),
         spec: Some(pod(cluster, image, before.as_ref())),
     };
-    template.merge_from(pod_template::parse(cluster.spec.pod_template.as_ref())?);
+    let template = pod_template::apply(template, cluster.spec.pod_template.as_ref())?;
     Ok(StatefulSet {
         metadata,
         spec: Some(StatefulSetSpec {

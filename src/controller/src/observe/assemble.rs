@@ -92,9 +92,9 @@ fn history(resources: &Resources, statuses: &MemberStatuses) -> Option<History> 
         .lineage
         .as_deref()
         .unwrap_or("unknown");
-    Some(History(
-        format!("{}/{}/{lineage}", resources.set.uid()?, listing.cluster).into(),
-    ))
+    // A change of the storage class creates the StatefulSet of a `QuorateCluster` again.
+    let uid = super::resources::owner(&resources.set).or(resources.set.metadata.uid.as_deref())?;
+    Some(History(format!("{uid}/{}/{lineage}", listing.cluster).into()))
 }
 
 /// Annotation of the StatefulSet. It has one, or the controller would not manage it; a text that is no number counts

@@ -74,8 +74,12 @@ impl Reconciler {
                 if volumes::start_over(&self.namespace, owner, &resources).await? {
                     return Ok(Loaded::Changed);
                 }
-                if claim_template::begin(&self.namespace, owner, &resources).await? {
-                    return Ok(Loaded::Changed);
+                let begun = claim_template::begin(&self.namespace, &self.context.defaults, owner, &resources).await;
+                match begun.map_err(RoundError::from) {
+                    Ok(true) => return Ok(Loaded::Changed),
+                    Ok(false) => {}
+                    Err(RoundError::Stalled { reason, message }) => self.obstacle = Some((reason, message)),
+                    Err(error) => return Err(error),
                 }
                 pvc_cleanup::prepare(&self.namespace, owner, &mut resources, self.context.can_read_nodes).await?;
                 ownership::adopt_budget(&self.namespace, &mut resources).await?;

@@ -102,3 +102,26 @@ async fn the_statefulset_of_an_earlier_release_stays_although_a_webhook_has_chan
     pass(120).await;
     assert!(fixture.api.calls().iter().all(|call| call.verb != "delete"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_statefulset_stays_if_kubernetes_would_refuse_its_successor() {
+    let (fixture, _controller) = Fixture::serving(3).await;
+    fixture
+        .api
+        .faults(|call| (call.resource == "statefulsets" && call.verb == "create").then_some(Fault::Refused(422)));
+    set_class(&fixture, "Fast_SSD");
+    pass(60).await;
+    assert_eq!(fixture.replicas(), 3);
+    assert!(fixture.condition("Stalled").to_string().contains("Kubernetes refuses"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_cannot_move_still_grows() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    fixture.api.edit("quorateclusters", "kv", "kubectl", |cluster| {
+        cluster["spec"]["storage"] = json!({ "className": "fast", "size": "20Gi" });
+    });
+    pass(120).await;
+    let claim = fixture.api.get("persistentvolumeclaims", "data-kv-0").unwrap();
+    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "20480Mi");
+}

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::backup::wait_backed_up;
+use super::retention::{DeletingClass, volume_of, wait_retained};
 use crate::kubectl::{attempt, get, kubectl, wait_for};
 use crate::release::{Release, TIMEOUT, finish, name_of};
 use crate::settings::Settings;
@@ -86,7 +87,7 @@ impl Drop for FastClass {
 }
 
 pub fn storage_class(settings: &Settings) -> String {
-    let _class = FastClass::begin();
+    let _classes = (FastClass::begin(), DeletingClass::begin());
     let spec = |class: &str| json!({ "storage": { "className": class }, "repair": { "maxReplacementsPerHour": 9 } });
     let release = Release::of_object(settings, "class", &spec("local"));
     release.wait_healthy(3);
@@ -98,6 +99,8 @@ pub fn storage_class(settings: &Settings) -> String {
         })
         .1
     };
+    let first_volume = volume_of(&release, "kv-0");
+    wait_retained(&first_volume, true);
     let load = release.load();
     release.apply(&spec("mistyped"));
     wait_classes("mistyped local local");
@@ -105,6 +108,7 @@ pub fn storage_class(settings: &Settings) -> String {
     let took = wait_classes("fast fast fast");
     release.wait_healthy(3);
     release.assert_all_have(3, "state", "precious");
+    wait_retained(&first_volume, false);
     format!(
         "a wrong class cost one member; all moved within {took:.0?}; {}",
         finish(load)

@@ -7,10 +7,10 @@ use crate::settings::Settings;
 const DELETE: &str = r#"{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}"#;
 
 /// Gives all volumes the policy `Delete` while it lives.
-struct DeletingClass(Vec<String>);
+pub struct DeletingClass(Vec<String>);
 
 impl DeletingClass {
-    fn begin() -> Self {
+    pub fn begin() -> Self {
         let volumes = get(&["persistentvolumes"]).unwrap()["items"].take();
         let names = volumes.as_array().unwrap().iter().map(name_of);
         let class = Self(names.map(|name| format!("persistentvolume/{name}")).collect());
@@ -30,11 +30,11 @@ impl Drop for DeletingClass {
     }
 }
 
-fn volume_of(release: &Release, pod: &str) -> String {
+pub fn volume_of(release: &Release, pod: &str) -> String {
     release.kubectl(&["get", "pvc", &format!("data-{pod}"), "-o=jsonpath={.spec.volumeName}"])
 }
 
-fn wait_retained(volume: &str, expected: bool) {
+pub fn wait_retained(volume: &str, expected: bool) {
     wait_for(&format!("the retention of {volume} to be {expected}"), TIMEOUT, || {
         let found = get(&["persistentvolume", volume])?;
         let is_retained = found["metadata"]["annotations"]["quorate.io/history"].is_string();
