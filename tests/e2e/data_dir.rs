@@ -9,6 +9,7 @@ use quorate_kit::wait::until;
 use quorate_kit::{Config, Node, requires};
 
 use crate::mounts::{Tmpfs, fill_up, read_only};
+use crate::quoratectl;
 use crate::support::{TestDir, TestNode, binary, start, start_with};
 
 /// A node that has some data and was stopped by SIGTERM.
@@ -219,4 +220,28 @@ fn an_interrupted_restore_does_not_start_as_an_empty_cluster() {
     fs::create_dir_all(left.join("member")).unwrap();
     assert_names(&refusal(&mut Node::launch(config)), &[text(&left), "has not finished"]);
     assert!(!left.with_file_name("member").exists());
+}
+
+#[test]
+fn a_restored_member_sets_the_old_log_on_its_own_disk_aside() {
+    let place = TestDir::new();
+    let (log, snapshot) = (place.path().join("log"), place.path().join("snapshot"));
+    let mut node = Node::start(Config::new(binary(), place.path()).flag(&format!("--wal-dir={}", text(&log))));
+    let endpoint = format!("--endpoints={}", node.config.client_url());
+    quoratectl::ok(&[&endpoint, "put", "key", "restored"]);
+    quoratectl::ok(&[&endpoint, "snapshot", "save", text(&snapshot)]);
+    for kept in ["before-restore", "before-restore.2"] {
+        quoratectl::ok(&[&endpoint, "put", "key", "given up"]);
+        node.terminate();
+        let data_dir = node.config.data_dir();
+        fs::remove_dir_all(&data_dir).unwrap();
+        quoratectl::ok(&["snapshot", "restore", text(&snapshot), "--data-dir", text(&data_dir)]);
+        node.restart();
+        assert!(quoratectl::ok(&[&endpoint, "get", "key"]).contains("restored"));
+        assert!(log.join(kept).join("0000000000000001.wal").exists());
+    }
+    quoratectl::ok(&[&endpoint, "put", "key", "new"]);
+    node.kill();
+    node.restart();
+    assert!(quoratectl::ok(&[&endpoint, "get", "key"]).contains("new"));
 }

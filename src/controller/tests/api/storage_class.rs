@@ -118,6 +118,12 @@ async fn the_statefulset_stays_if_kubernetes_would_refuse_its_successor() {
 #[tokio::test(start_paused = true)]
 async fn a_claim_that_cannot_move_still_grows() {
     let (fixture, _controller) = Fixture::serving(1).await;
+    fixture
+        .api
+        .edit("persistentvolumeclaims", "data-kv-0", "kube", |claim| {
+            claim["spec"]["resources"] = json!({ "requests": { "storage": "8Gi" } });
+            claim["status"] = json!({ "phase": "Bound" });
+        });
     fixture.api.edit("quorateclusters", "kv", "kubectl", |cluster| {
         cluster["spec"]["storage"] = json!({ "className": "fast", "size": "20Gi" });
     });

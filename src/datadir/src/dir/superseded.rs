@@ -19,7 +19,7 @@ use quorate_types::{ClusterId, Lineage};
 use tracing::warn;
 
 use super::removed_member::{remove, rename, sync};
-use super::{Error, Paths, entries, founding_promise, identity, lock};
+use super::{DataDir, Error, Paths, entries, founding_promise, identity, is_log_file, lock};
 
 pub(super) const STAGED: &str = "staged";
 pub(super) const PREVIOUS: &str = "previous";
@@ -82,6 +82,34 @@ impl Superseded {
             found.iter().try_for_each(|directory| remove(directory))?;
         }
         Ok(found)
+    }
+}
+
+impl DataDir {
+    /// A restore replaces the data directory, so a log on its own disk is still that of the former member. It moves within its
+    /// directory, which may be a whole volume.
+    pub(crate) fn set_old_log_aside(&self) -> Result<(), Error> {
+        let wal = self.wal();
+        let mut names = entries(wal)?;
+        names.retain(|name| is_log_file(name));
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut kept = wal.join("before-restore");
+        for copies in 2.. {
+            if !kept.exists() {
+                break;
+            }
+            kept = wal.join(format!("before-restore.{copies}"));
+        }
+        create_dirs(&kept)?;
+        sync(wal)?;
+        names
+            .iter()
+            .try_for_each(|name| rename(&wal.join(name), &kept.join(name)))?;
+        sync(&kept)?;
+        warn!(path = %kept.display(), "the log from before the restore is kept here; delete it when you no longer need it");
+        sync(wal)
     }
 }
 
