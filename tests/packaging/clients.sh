@@ -63,9 +63,10 @@ start_apiserver() {
 connect_clients() { # quorate|etcd
   page=start/patroni.md follow "## Patroni"
   page=start/patroni.md follow "## kube-apiserver"
-  # etcd's gateway refuses a certificate with a common name.
-  [ "$1" = quorate ] || openssl req -x509 -CA pki/ca.pem -CAkey pki/ca-key.pem -key pki/clients/patroni/client-key.pem -subj /O=patroni \
-    -addext basicConstraints=CA:false -addext extendedKeyUsage=clientAuth -out pki/clients/patroni/client.pem
+  if [ "$1" = etcd ]; then
+    page=start/patroni.md follow "## A certificate that etcd accepts"
+    mv patroni-client.pem pki/clients/patroni/client.pem
+  fi
   copy_client_certificates
   start_apiserver
   start_patroni
