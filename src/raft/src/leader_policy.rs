@@ -277,7 +277,7 @@ impl Voter {
         self.applies && !self.is_unfit
     }
 
-    fn keeps_up(&self) -> bool {
+    pub(crate) fn keeps_up(&self) -> bool {
         self.responds && self.is_sound() && self.log == LogSpeed::Prompt
     }
 }

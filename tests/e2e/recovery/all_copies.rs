@@ -18,7 +18,11 @@ fn put_back(site: &mut Site, copies: &[PathBuf; 3]) {
 fn elect_next(site: &mut Site) {
     let leader = site.nodes.wait_leader();
     let id = site.report((leader + 1) % 3)["memberId"].as_str().unwrap().to_owned();
-    site.nodes[leader].etcdctl().ok(&["move-leader", &id]);
+    let term = |site: &mut Site| site.nodes.status(leader).unwrap().raft_term;
+    let before = term(site);
+    // The copies can stall the disk for longer than an election timeout. Any member may win then.
+    site.nodes[leader].etcdctl().call(&["move-leader", &id]);
+    assert!(term(site) > before);
 }
 
 /// Members 0 and 1 serve from their copies before member 2 starts, whose copy has more writes. `elections`: how many

@@ -6,7 +6,7 @@
 
 use super::{Node, Shared};
 use crate::handle::Role;
-use crate::leader_policy::{Trouble, successors};
+use crate::leader_policy::{Trouble, Voter, successors};
 use crate::leadership::{Leadership, LeadershipWatch};
 use crate::proposer::Proposer;
 use crate::types::TypeConfig;
@@ -70,17 +70,35 @@ impl Node {
             return Err(TransferError::BadTarget);
         }
         let next_leader = async {
-            let if_responding = || Vec::from_iter(shared.responds(target).then_some(target));
-            shared.transfer_to_one_of(if_responding).await;
-            // This member has voted, but a slow sync can delay the end of the election for any time.
             let mut leadership = self.leadership();
-            let mut elected = None;
-            let is_elected = |now: &Leadership| {
-                elected = now.leader;
-                elected.is_some()
-            };
-            leadership.wait_for(is_elected).await.ok()?;
-            elected
+            let mut has_failed = false;
+            loop {
+                // Each attempt costs an election, so only a target without trouble gets another.
+                let keeps_up = || shared.facts(None).voters.get(&target).is_some_and(Voter::keeps_up);
+                let is_ready = || {
+                    if has_failed {
+                        keeps_up()
+                    } else {
+                        shared.responds(target)
+                    }
+                };
+                shared
+                    .transfer_to_one_of(|| Vec::from_iter(is_ready().then_some(target)))
+                    .await;
+                // This member has voted, but a slow sync can delay the end of the election for any time.
+                let own = Some(shared.identity.member);
+                let mut elected = None;
+                let is_elected = |now: &Leadership| {
+                    elected = now.leader;
+                    elected.is_some() && (elected != own || shared.leads())
+                };
+                leadership.wait_for(is_elected).await.ok()?;
+                if elected != own {
+                    return elected;
+                }
+                // A disk has stalled for longer than this member waits for the target, so it has campaigned and won.
+                has_failed = true;
+            }
         };
         let transferred = timeout(limit, next_leader).await;
         // Another voter may have been elected because the target did not respond.
