@@ -30,6 +30,10 @@ fn validate_passes_beside_the_running_member_and_writes_nothing() {
     let (code, printed) = validate(&variables, &["--auto-tls"]);
     assert_eq!(code, Some(0), "{printed}");
     assert!(!data_dir.join("fixtures").exists());
+
+    let other_log = format!("--wal-dir={}", dir.path().join("elsewhere").display());
+    let (code, printed) = validate(&variables, &["--auto-tls", &other_log]);
+    assert!(code == Some(1) && printed.contains("elsewhere"), "{printed}");
     node.assert_alive();
 }
 
@@ -43,11 +47,16 @@ fn validate_names_what_would_stop_the_start() {
         &format!("--cert-file={}", tls.client.key.display()),
         &format!("--key-file={}", tls.client.cert.display()),
     ];
-    let cases: [(&[&str], &str); 5] = [
+    let cases: [(&[&str], &str); 7] = [
         (&swapped, "TLS certificates"),
         (&["--no-such-flag"], "no-such-flag"),
         (&["--heartbeat-interval=5000"], "election-timeout"),
         (&["--log-outputs=/nowhere/quorate.log"], "/nowhere/quorate.log"),
+        (&["--name=a", "--initial-cluster=b=http://localhost:2380"], "\"a\""),
+        (
+            &["--require-auth", "--root-password-file=/nowhere/password"],
+            "read --root-password-file",
+        ),
         (&["1"], "a running process has the old ones"),
     ];
     for (flags, cause) in cases {

@@ -1,5 +1,5 @@
 //! `quorate rehearse`: finds out, while a member serves, whether it can change its program. For a member of etcd that is
-//! the switch in place, and for one of Quorate the way back. `quorate validate` runs only the first check, that of the settings.
+//! the switch in place, and for one of Quorate the way back. `quorate validate` checks only the settings.
 //!
 //! ```text
 //! the member's process ─► its flags, files, user and network ─┬─ etcd's files: settings, data, peers, room, conversion
@@ -72,10 +72,11 @@ const VALIDATE: Command = Command {
 Usage:
 
   quorate validate [flags]
-    Check these flags, the variables of this process, and the certificates and other
-    files that they name. Run it as the member's user, before you restart the member.
+    Check these flags, the variables of this process, and the certificates, directories
+    and other files that they name. Run it as the member's user, before you start or
+    restart the member.
 
-It opens no port and no data directory, so the member can keep running.
+It opens no port and changes no data, so the member can keep running.
 Exit status: 0 if it has found no obstacle, otherwise 1.
 ",
     without_settings: "give the member's flags, or its variables",
@@ -124,9 +125,15 @@ fn validate(words: &[String], report: &mut Report) -> Result<()> {
         bail!("{word:?} is no flag: give the settings of the next start, because a running process has the old ones");
     }
     let mut subject = Subject::find(words, report)?;
+    settings::check_directories(&subject.config, report);
     // The check generates the certificates of --auto-tls, which must not replace those of the running member.
-    let scratch = tempfile::tempdir().context("create a temporary directory")?;
-    subject.config.data_dir = scratch.path().to_owned();
+    let config = &mut subject.config;
+    let generates = config.client_tls.is_self_signed() || config.peer_tls.is_self_signed();
+    let scratch = generates.then(tempfile::tempdir).transpose();
+    let scratch = scratch.context("create a temporary directory")?;
+    if let Some(scratch) = &scratch {
+        config.data_dir = scratch.path().to_owned();
+    }
     // The dialer needs a runtime.
     let runtime = runtime()?;
     let _entered = runtime.enter();

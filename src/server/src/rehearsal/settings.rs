@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use quorate_cluster::peer::dial::Dialer;
-use quorate_config::tls;
+use quorate_config::{ClusterState, Config, Discovery, tls};
+use quorate_datadir::convert::Trial;
+use quorate_datadir::{Contents, initial_cluster, inspect};
 use quorate_runtime::logging::Output;
 use quorate_runtime::tls::ServerTls;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -14,7 +16,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use super::report::Report;
 use super::subject::Subject;
 use crate::access::authentication::Users;
-use crate::run::descriptors;
+use crate::run::{descriptors, require_auth};
 
 /// Returns the dialer and the TLS of the peer ports, if both can be used.
 pub fn check(subject: &Subject, report: &mut Report) -> Option<(Dialer, Option<Arc<ServerTls>>)> {
@@ -49,6 +51,34 @@ pub fn check(subject: &Subject, report: &mut Report) -> Option<(Dialer, Option<A
     report.check(obstacles, "settings and certificates");
     subject.warnings.iter().for_each(|warning| report.note(warning));
     network
+}
+
+/// Checks that the settings lead to the member's store and log. Without data, checks the settings of a first start.
+pub fn check_directories(config: &Config, report: &mut Report) {
+    let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
+    let name = root.display();
+    if Trial::is_possible(root, wal_dir) {
+        return report.note(format_args!("{name} has etcd's data, which `quorate rehearse` checks"));
+    }
+    let mut errors: Vec<anyhow::Error> = Vec::new();
+    match inspect(root, wal_dir) {
+        Ok(Contents::Empty) => {
+            report.note(format_args!(
+                "{name} has no data, so the start will create a new member"
+            ));
+            // With `auto` or discovery, the list of members may come from elsewhere.
+            if config.initial_cluster_state != ClusterState::Auto && matches!(config.discovery, Discovery::None) {
+                errors.extend(initial_cluster::join(&config.founding()).err().map(Into::into));
+            }
+            let password_file = config.root_password_file.as_deref().filter(|_| config.require_auth);
+            errors.extend(password_file.and_then(|file| require_auth::read_password(file).err()));
+        }
+        Ok(_) => report.passed(format_args!("{name} has a member's data and log")),
+        Err(error) => errors.push(error.into()),
+    }
+    for error in errors {
+        report.obstacle(format_args!("Quorate would not start: {error:#}"));
+    }
 }
 
 /// etcd keeps its file open, so it does not notice a new owner. Creates nothing.
