@@ -26,7 +26,7 @@ use super::{
 use quorate_types::{Url, list};
 
 const DEFAULT_NAME: &str = "default";
-const KEEPALIVE_MIN: Duration = Duration::from_millis(10);
+const PERIOD_MIN: Duration = Duration::from_millis(10);
 const BCRYPT_COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 const BCRYPT_COST: u32 = 10;
 const DEFAULT_QUOTA: u64 = 2 << 30;
@@ -120,8 +120,8 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
             streams => u32::try_from(streams).unwrap_or(u32::MAX),
         },
         grpc_keepalive_min_time: duration(settings, "grpc-keepalive-min-time").unwrap_or_default(),
-        grpc_keepalive_interval: keepalive(settings, "grpc-keepalive-interval")?,
-        grpc_keepalive_timeout: keepalive(settings, "grpc-keepalive-timeout")?,
+        grpc_keepalive_interval: period(settings, "grpc-keepalive-interval")?,
+        grpc_keepalive_timeout: period(settings, "grpc-keepalive-timeout")?,
         enable_v2: settings.bool("enable-v2"),
         enable_grpc_gateway: settings.bool("enable-grpc-gateway"),
         enable_grpc_reflection: settings.bool("enable-grpc-reflection"),
@@ -150,8 +150,8 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         auto_compaction: auto_compaction.clone().unwrap_or_default(),
         has_retention: settings.is_given("auto-compaction-retention")
             && !settings.text("auto-compaction-retention").is_empty(),
-        corrupt_check_time: duration(settings, "corrupt-check-time"),
-        compact_hash_check_time: duration(settings, "compact-hash-check-time"),
+        corrupt_check_time: period(settings, "corrupt-check-time")?,
+        compact_hash_check_time: period(settings, "compact-hash-check-time")?,
         backend_batch_interval: batch_interval(settings, notices),
         bootstrap_defrag_threshold: Some(settings.uint("bootstrap-defrag-threshold-megabytes"))
             .filter(|megabytes| *megabytes > 0)
@@ -284,11 +284,12 @@ fn duration(settings: &Settings, name: &str) -> Option<Duration> {
     Some(Duration::from_nanos(nanos))
 }
 
-/// A number in a file counts nanoseconds, which users take for seconds or milliseconds.
-fn keepalive(settings: &Settings, name: &str) -> Result<Option<Duration>, Exit> {
+/// A number in a file counts nanoseconds, which users take for seconds or milliseconds. Such a keepalive would end every
+/// connection, and such a check would never pause.
+fn period(settings: &Settings, name: &str) -> Result<Option<Duration>, Exit> {
     match duration(settings, name) {
-        Some(time) if time < KEEPALIVE_MIN => Err(Exit::refused(format_args!(
-            "{} is {}, which would end every connection: give a duration such as 20s",
+        Some(time) if time < PERIOD_MIN => Err(Exit::refused(format_args!(
+            "{} is {}, which is too short: give a duration such as 20s",
             settings.as_written(name),
             GoDuration(time)
         ))),

@@ -363,11 +363,13 @@ fn a_file_takes_durations_with_units_short_booleans_and_file_urls() {
 }
 
 #[test]
-fn a_keepalive_time_in_milliseconds_is_refused_by_name() {
-    let exit = from_file("grpc-keepalive-timeout: 20000").unwrap_err();
-    assert!(
-        exit.error()
-            .unwrap()
-            .contains("grpc-keepalive-timeout in line 1 is 20µs")
-    );
+fn a_period_in_milliseconds_is_refused_by_name() {
+    for key in [
+        "grpc-keepalive-timeout",
+        "corrupt-check-time",
+        "compact-hash-check-time",
+    ] {
+        let exit = from_file(&format!("{key}: 20000")).unwrap_err();
+        assert!(exit.error().unwrap().contains(&format!("{key} in line 1 is 20µs")));
+    }
 }
