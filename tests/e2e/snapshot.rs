@@ -327,6 +327,8 @@ fn a_restore_can_raise_the_revision() {
     let mut config = Config::new(binary(), dir.path());
     config.name = "raised".to_owned();
     let url = config.peer_url();
+    // An empty directory may exist, as a mount point does.
+    std::fs::create_dir(dir.path().join("log")).unwrap();
     let wal_dir = format!("--wal-dir={}", dir.path().join("log").display());
     quoratectl(&[
         "snapshot",

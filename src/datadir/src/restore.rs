@@ -143,12 +143,8 @@ fn check_destination(settings: &Settings) -> anyhow::Result<PathBuf> {
             data_dir.display().to_string()
         );
     }
-    let is_new_volume = |dir: &Path| dir.join(LOST_AND_FOUND).exists() && is_empty(dir);
-    if let Some(wal_dir) = settings
-        .wal_dir
-        .as_ref()
-        .filter(|dir| dir.exists() && !is_new_volume(dir))
-    {
+    // Unlike etcd, this takes an empty directory, because a mount point can't be removed.
+    if let Some(wal_dir) = settings.wal_dir.as_ref().filter(|dir| dir.exists() && !is_empty(dir)) {
         bail!("wal-dir {:?} exists", wal_dir.display().to_string());
     }
     let (Input::Snapshot { file: source, .. } | Input::Member { data_dir: source, .. }) = &settings.input else {
