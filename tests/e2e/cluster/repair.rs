@@ -304,8 +304,8 @@ fn a_sole_member_names_a_lost_value_and_serves_the_others() {
     wait_for(async move {
         let cancelled: WatchResponse = from_start.next(WAIT_TIMEOUT).await.unwrap().unwrap();
         assert!(cancelled.compact_revision >= revision, "{cancelled:?}");
-        let delivered: WatchResponse = live.next(WAIT_TIMEOUT).await.unwrap().unwrap();
-        assert_eq!(delivered.events[0].prev_kv, None);
+        let without_prev: WatchResponse = live.next(WAIT_TIMEOUT).await.unwrap().unwrap();
+        assert_eq!(without_prev.compact_revision, revision + 1, "{without_prev:?}");
     });
 
     compact(&cluster[0], revision);

@@ -18,7 +18,7 @@ use tonic::Code;
 
 use super::Limited;
 use super::stored_values::{delete_prefix, start};
-use crate::support::{DELETE, PUT, RANGE, TXN, WATCH, get, prefix, put_at};
+use crate::support::{COMPACT, DELETE, PUT, RANGE, TXN, WATCH, get, prefix, put_at};
 
 fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     let op = |request| pb::RequestOp { request: Some(request) };
@@ -235,4 +235,38 @@ async fn a_watch_gets_the_previous_values_of_a_transaction_of_any_size() {
     let values = line["result"]["events"].as_array().unwrap().iter().map(value);
     assert!(values.eq(pairs.iter().map(|pair| pair.value.to_vec())));
     limited.check(&mut own.node);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_is_cancelled_if_a_large_transaction_has_lost_its_previous_values() {
+    requires!(Procfs);
+    let own = start(&Limited::to_mib(64));
+    let rpc = own.node.rpc();
+    let ranges = ["a/1/", "a/2/", "a/3/", "a/4/"];
+    for range in ranges {
+        fill(&rpc, range, 9, 1_000_000).await;
+    }
+    let mut gateway = Exchange::post(own.node.address(), "/v3/watch");
+    gateway.send(r#"{"create_request":{"key":"YS8=","range_end":"YTA=","prev_kv":true}}"#);
+    assert_eq!(gateway.head().0, 200);
+    assert!(gateway.line().unwrap().contains("created"));
+
+    // The client does not read yet, and the gateway takes only two responses in advance.
+    let mut revision = 0;
+    for range in ranges {
+        let deleted: pb::DeleteRangeResponse = rpc.unary(DELETE, &delete_prefix(range)).await.unwrap();
+        revision = deleted.header.unwrap().revision;
+    }
+    let physical = false;
+    let compaction = pb::CompactionRequest { revision, physical };
+    let _: pb::CompactionResponse = rpc.unary(COMPACT, &compaction).await.unwrap();
+
+    let end = loop {
+        let line: Value = serde_json::from_str(&gateway.line().unwrap()).unwrap();
+        let Some(events) = line["result"]["events"].as_array() else {
+            break line;
+        };
+        assert!(events.iter().all(|event| event["prev_kv"].is_object()));
+    };
+    assert_eq!(end["result"]["canceled"], true, "{end}");
 }

@@ -40,19 +40,30 @@ pub struct EventsPiece {
 struct Source {
     shared: Arc<Shared>,
     response: Response,
-    /// `None` if the pairs were compacted already. The events then have none, as in etcd.
+    /// `None` if the pairs were compacted before the watch began. The events then have none.
     pin: Option<Pin>,
 }
 
 impl Store {
     /// The messages of a response that [defers its previous pairs](Response::defers_prevs). If the client accepts
     /// fragments, each stays below `fragment_bytes` if possible. Visits all keys, but reads no value.
-    pub fn watch_messages(&self, response: Response, header: &Header, fragment_bytes: usize) -> Vec<WatchMessage> {
+    ///
+    /// Returns the response if compaction has taken pairs that its watcher is owed. The caller must then
+    /// [withhold](crate::watch::WatchStream::withhold) it.
+    pub fn watch_messages(
+        &self,
+        response: Response,
+        header: &Header,
+        fragment_bytes: usize,
+    ) -> Result<Vec<WatchMessage>, Box<Response>> {
         let shared = self.shared();
         let before = response.first_revision().0 - 1;
         let mvcc = shared.mvcc.read();
         let pin = (mvcc.compacted <= before).then(|| shared.reads.pin(before));
         drop(mvcc);
+        if pin.is_none() && !response.is_complete_without_prevs() {
+            return Err(Box::new(response));
+        }
         let source = Arc::new(Source { shared, response, pin });
         let response = &source.response;
         let bytes_max = response.events_bytes_max(fragment_bytes);
@@ -82,7 +93,7 @@ impl Store {
             }
         }
         messages.push(message(pieces, false));
-        messages
+        Ok(messages)
     }
 }
 

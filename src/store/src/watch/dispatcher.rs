@@ -31,7 +31,7 @@ use super::outbox::{Delivery, Full, Outbox, QueuePosition};
 use super::payload::Chunk;
 use super::prev_reader::PrevJob;
 use super::report::Client;
-use super::response::Response;
+use super::response::{OwedPrevs, Response};
 use super::slots::{Slots, Ticket};
 use crate::command::Principal;
 use crate::file_reads::without_file_reads;
@@ -114,6 +114,8 @@ struct Watcher {
     no_put: bool,
     no_delete: bool,
     with_prev: bool,
+    /// See [`OwedPrevs::from`].
+    prevs_from: Revision,
     may_split: bool,
     notify: bool,
     /// Whether it had an event since the last progress tick.
@@ -271,6 +273,7 @@ impl Dispatcher {
     /// Queues the events of the chunk that the watcher wants. The watcher then has all its events up to `through`, or up to
     /// the last of these if that is `None`. The response's header names that revision.
     fn deliver(&mut self, at: WatcherIndex, chunk: &Arc<Chunk>, through: Option<Revision>) -> Result<(), Blocked> {
+        let ticket = self.watchers.ticket(at);
         let Some(watcher) = self.watchers.get_mut(at) else {
             return Ok(());
         };
@@ -312,6 +315,10 @@ impl Dispatcher {
             with_prev,
             may_split: watcher.may_split,
             defers_prevs,
+            owed: watcher.with_prev.then_some(OwedPrevs {
+                watcher: ticket,
+                from: watcher.prevs_from,
+            }),
             join: watcher.last_position,
         });
         watcher.last_position = delivered.map_err(|Full| Blocked::ByStream)?;

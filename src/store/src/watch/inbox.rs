@@ -5,6 +5,7 @@
 use super::catch_up::Reply;
 use super::outbox::Outbox;
 use super::report::{Client, ReportRequest};
+use super::slots::Ticket;
 use crate::command::Principal;
 use crate::event::{Event, EventBatch, EventKind};
 use crate::simulation_hooks::OnWork;
@@ -45,6 +46,8 @@ pub(super) enum Request {
     MemoryFreed,
     /// Previous pairs for the stream could not be read.
     PrevsFailed(StreamId),
+    /// Compaction has taken the previous pairs of a watcher's events up to this revision before they were sent.
+    Overtaken(Ticket, Revision),
     Close(StreamId),
 }
 

@@ -15,7 +15,7 @@
 use super::hub::Shared;
 use super::large_events::Charge;
 use super::payload::{Change, Chunk};
-use super::response::{Events, Response};
+use super::response::{Events, OwedPrevs, Response};
 use super::{REVISIONS_PER_RESPONSE, STREAM_SHARE_BYTES};
 use parking_lot::Mutex;
 use quorate_room::Ceiling;
@@ -136,6 +136,7 @@ pub(super) struct Delivery<'a> {
     pub(super) may_split: bool,
     /// See [`Response::defers_prevs`]. Such events have a response of their own.
     pub(super) defers_prevs: bool,
+    pub(super) owed: Option<OwedPrevs>,
     /// The position that the last delivery for this watcher returned.
     pub(super) join: QueuePosition,
 }
@@ -260,6 +261,7 @@ impl Outbox {
             with_prev,
             may_split,
             defers_prevs,
+            owed,
             join,
         } = delivery;
         let mut guard = self.state.lock();
@@ -317,6 +319,7 @@ impl Outbox {
             ..Response::default()
         };
         response.events.defers_prevs = defers_prevs;
+        response.events.owed = owed;
         let queued = Queued {
             bytes,
             wire_bytes,

@@ -61,8 +61,14 @@ impl Change {
         matches!(self.event.kind, EventKind::Put { .. })
     }
 
-    fn prev(&self) -> Option<&mvccpb::KeyValue> {
+    pub(super) fn prev(&self) -> Option<&mvccpb::KeyValue> {
         self.prev.get().and_then(|pair| pair.as_deref())
+    }
+
+    /// Whether the key existed before. The event alone may not tell, because compaction makes history forget the
+    /// previous version.
+    pub(super) fn replaces_pair(&self) -> bool {
+        !matches!(self.event.kind, EventKind::Put { version: 1, .. })
     }
 
     /// Whether the previous pair has yet to be looked up.

@@ -2,6 +2,7 @@
 
 use super::large_events::Charge;
 use super::payload::{Change, Chunk};
+use super::slots::Ticket;
 use crate::event::Event;
 use bytes::Bytes;
 use prost::Message;
@@ -49,6 +50,16 @@ pub(super) struct Events {
     pub(super) may_split: bool,
     /// See [`Response::defers_prevs`]. There is only one chunk then, and `with_prev` is false.
     pub(super) defers_prevs: bool,
+    /// `None` unless the watcher wants previous pairs.
+    pub(super) owed: Option<OwedPrevs>,
+}
+
+/// The previous pairs that a watcher must get, or else be cancelled.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwedPrevs {
+    pub(super) watcher: Ticket,
+    /// Those of earlier events were compacted before the client asked for them.
+    pub(super) from: Revision,
 }
 
 impl Events {
@@ -59,6 +70,7 @@ impl Events {
             with_prev,
             may_split,
             defers_prevs: false,
+            owed: None,
         }
     }
 
@@ -79,6 +91,14 @@ impl Events {
     /// Only the first chunk can lack them, because such a chunk joins no other.
     pub(super) fn lacks_prevs(&self) -> bool {
         self.with_prev && self.first.as_ref().is_some_and(|chunk| chunk.lacks_prevs())
+    }
+
+    /// The last event that is owed a previous pair and has none, with its watcher.
+    pub(super) fn last_without_prev(&self) -> Option<(Ticket, Revision)> {
+        let OwedPrevs { watcher, from } = self.owed?;
+        let has_none = |change: &&Arc<Change>| change.replaces_pair() && (!self.with_prev || change.prev().is_none());
+        let last = self.changes().filter(has_none).last()?.revision();
+        (last >= from).then_some((watcher, last))
     }
 
     /// `None` if there are no events.
@@ -169,6 +189,11 @@ impl Response {
     /// [`crate::Store::watch_messages`].
     pub fn defers_prevs(&self) -> bool {
         self.events.defers_prevs
+    }
+
+    /// Whether a response that defers its previous pairs may be sent without them.
+    pub(crate) fn is_complete_without_prevs(&self) -> bool {
+        self.events.last_without_prev().is_none()
     }
 
     pub(crate) fn first_revision(&self) -> Revision {

@@ -7,7 +7,7 @@ use super::response::Response;
 use crate::command::Principal;
 use quorate_types::Status;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -23,6 +23,8 @@ pub struct WatchStream {
     outbox: Arc<Outbox>,
     /// The remaining fragments of a response that was too large.
     pieces: VecDeque<Response>,
+    /// The watch ids whose events were [withheld](Self::withhold), until their cancellation is handed out.
+    overtaken: BTreeSet<i64>,
     principal: Principal,
 }
 
@@ -34,6 +36,7 @@ impl WatchStream {
             id: shared.inbox.open(Arc::clone(&outbox)),
             outbox,
             pieces: VecDeque::new(),
+            overtaken: BTreeSet::new(),
             principal: Principal::default(),
         }
     }
@@ -99,48 +102,63 @@ impl WatchStream {
 
     /// The next response; `None` after the last one.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Response>> {
-        if let Some(piece) = self.pieces.pop_front() {
-            return Poll::Ready(Some(piece));
-        }
-        match self.outbox.poll_pop(cx) {
-            Popped::Response { response, drained } => Poll::Ready(self.hand_out(response, drained)),
-            Popped::Empty { drained } => {
-                self.record(drained);
-                Poll::Pending
-            }
-            Popped::Ended => Poll::Ready(None),
-        }
+        self.next(|outbox| outbox.poll_pop(cx))
     }
 
     /// Like [`poll_next`](Self::poll_next), but `None` if there is no response at the moment.
     pub fn try_next(&mut self) -> Option<Response> {
-        if let Some(piece) = self.pieces.pop_front() {
-            return Some(piece);
+        match self.next(Outbox::pop) {
+            Poll::Ready(response) => response,
+            Poll::Pending => None,
         }
-        match self.outbox.pop() {
-            Popped::Response { response, drained } => self.hand_out(response, drained),
-            Popped::Empty { drained } => {
-                self.record(drained);
-                None
+    }
+
+    fn next(&mut self, pop: impl Fn(&Outbox) -> Popped) -> Poll<Option<Response>> {
+        loop {
+            if let Some(piece) = self.pieces.pop_front() {
+                return Poll::Ready(Some(piece));
             }
-            Popped::Ended => None,
+            let (response, drained) = match pop(&self.outbox) {
+                Popped::Response { response, drained } => (Some(response), drained),
+                Popped::Empty { drained } => (None, drained),
+                Popped::Ended => return Poll::Ready(None),
+            };
+            if drained {
+                self.shared.inbox.request(Request::Drained(self.id));
+            }
+            let Some(response) = response else {
+                return Poll::Pending;
+            };
+            if self.skips(&response) || !response.defers_prevs() && self.withhold(&response) {
+                continue;
+            }
+            let limit = self.shared.options.fragment_bytes;
+            if !response.must_split(limit) {
+                return Poll::Ready(Some(response));
+            }
+            response.split(limit, |piece| self.pieces.push_back(piece));
         }
     }
 
-    fn record(&self, drained: bool) {
-        if drained {
-            self.shared.inbox.request(Request::Drained(self.id));
-        }
+    /// Has the watcher cancelled as compacted if an event of the response lacks its previous pair, and returns true then.
+    /// The response must not be sent in that case. A client that keeps an index by values could not tell such an event
+    /// from the creation of a key, and would keep the old entry for good.
+    pub fn withhold(&mut self, response: &Response) -> bool {
+        let Some((watcher, revision)) = response.events.last_without_prev() else {
+            return false;
+        };
+        self.overtaken.insert(response.watch_id);
+        self.shared.inbox.request(Request::Overtaken(watcher, revision));
+        true
     }
 
-    fn hand_out(&mut self, response: Response, drained: bool) -> Option<Response> {
-        self.record(drained);
-        let limit = self.shared.options.fragment_bytes;
-        if !response.must_split(limit) {
-            return Some(response);
+    /// Whether the response would take a client past withheld events. Progress of the whole stream does that too.
+    fn skips(&mut self, response: &Response) -> bool {
+        if response.canceled {
+            self.overtaken.remove(&response.watch_id);
+            return false;
         }
-        response.split(limit, |piece| self.pieces.push_back(piece));
-        self.pieces.pop_front()
+        self.overtaken.contains(&response.watch_id) || response.watch_id == -1 && !self.overtaken.is_empty()
     }
 
     #[cfg(test)]

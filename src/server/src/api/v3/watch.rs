@@ -270,7 +270,16 @@ async fn responses(
         let read = member.reclaimer.reads.hold(segments.len()).filter(|_| is_direct);
         let mut sent = unless_revoked(read.as_ref(), outgoing.send_framed(segments.take(), ready.count)).await?;
         if let Some(large) = ready.large.take().filter(|_| sent.is_ok()) {
-            sent = Box::pin(send_large(member, &mut guard, prefix, *large, header, &mut outgoing)).await;
+            sent = Box::pin(send_large(
+                member,
+                &mut guard,
+                stream,
+                prefix,
+                *large,
+                header,
+                &mut outgoing,
+            ))
+            .await;
         }
         sent.inspect_err(|error| member.counts.send_failed(StreamApi::Watch, error))?;
         member.counts.watch_response(ready.watch_response(), begun.elapsed());
@@ -287,6 +296,7 @@ async fn responses(
 async fn send_large(
     member: &Arc<Member>,
     guard: &mut Guard<'_>,
+    stream: &Mutex<WatchStream>,
     prefix: &Prefix,
     response: Response,
     header: Header,
@@ -294,7 +304,10 @@ async fn send_large(
 ) -> Result<(), Status> {
     let fragment_bytes = member.hub.fragment_bytes();
     let measure = move |store: &Store| Ok(store.watch_messages(response, &header, fragment_bytes));
-    let messages = run_after_write(member, measure).await?;
+    let messages = run_after_write(member, measure).await?.unwrap_or_else(|overtaken| {
+        stream.lock().withhold(&overtaken);
+        Vec::new()
+    });
     // Each message has a pace of its own, but all fragments together keep one revision readable.
     let mut pace = (messages.len() > 1).then(|| outgoing.pace());
     for message in messages {

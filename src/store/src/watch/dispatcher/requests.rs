@@ -71,6 +71,12 @@ impl Dispatcher {
             // Each turn serves the watchers that wait.
             Request::MemoryFreed => {}
             Request::PrevsFailed(stream) => self.reread_with_prevs(stream),
+            Request::Overtaken(ticket, revision) => {
+                if self.watchers.redeem(ticket).is_some() {
+                    // The client may resume at the revision that it is told, which must spare it these events.
+                    self.cancel_compacted(ticket.at, self.history.compacted().max(revision.0 + 1));
+                }
+            }
             Request::Close(stream) => self.close(stream),
         }
     }
@@ -174,6 +180,7 @@ impl Dispatcher {
             no_put: request.filters.contains(&FilterType::Noput.into()),
             no_delete: request.filters.contains(&FilterType::Nodelete.into()),
             with_prev: request.prev_kv,
+            prevs_from: Revision(compacted + 1),
             may_split: request.fragment,
             notify: request.progress_notify,
             sent: false,

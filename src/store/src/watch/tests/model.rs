@@ -440,7 +440,10 @@ impl Watcher {
             let at = want.kv.as_ref().unwrap().mod_revision;
             match &got.prev_kv {
                 Some(_) => assert!(self.spec.prev_kv && got.prev_kv == want.prev_kv),
-                None => assert!(!self.spec.prev_kv || want.prev_kv.is_none() || at <= world.past.compacted()),
+                None => {
+                    let began_at_compaction = at == self.start && at <= world.past.compacted();
+                    assert!(!self.spec.prev_kv || want.prev_kv.is_none() || began_at_compaction);
+                }
             }
             self.last_event = at;
         }
@@ -474,7 +477,9 @@ impl Watcher {
         assert!(response.canceled && response.events.is_empty() && response.cancel_reason.is_empty());
         assert_eq!(revision(response), 0);
         let at = response.compact_revision;
-        assert!(at <= world.past.compacted() && !self.compacted && self.pieces.is_empty());
+        // The events of the compacted revision have lost their previous pairs.
+        let newest_usable = world.past.compacted() + i64::from(self.spec.prev_kv);
+        assert!(at <= newest_usable && !self.compacted && self.pieces.is_empty());
         let from = self.from.expect("created comes first");
         assert!(from.max(self.last_event + 1) < at, "needs nothing below {at}: {self:?}");
         self.compacted = true;

@@ -113,3 +113,36 @@ fn an_unreadable_pair_holds_up_only_its_watcher() {
     world.past.fail(0);
     assert_eq!(ids(world.drain(&mut stream)), [0]);
 }
+
+#[test]
+fn a_watcher_whose_previous_pairs_were_compacted_is_cancelled() {
+    let mut world = World::new();
+    world.put("a", "old");
+    let mut stream = watch_with_prevs(&mut world, "a", "");
+    world.create(&mut stream, watch("a", "", 0));
+    let written = world.write(&[put("a", "new")]);
+    stream.progress();
+    world.stepper.dispatch();
+    world.past.compact(written);
+    world.write(&[put("a", "newer")]);
+
+    let (without_prevs, others): (Vec<_>, Vec<_>) =
+        world.drain(&mut stream).into_iter().partition(|got| got.watch_id == 1);
+    assert_eq!(without_prevs.iter().map(|got| got.events.len()).sum::<usize>(), 2);
+    let [end] = &others[..] else {
+        panic!("neither events nor progress may pass the lost pair: {others:?}");
+    };
+    assert_eq!(
+        (end.watch_id, end.canceled, end.compact_revision),
+        (0, true, written + 1)
+    );
+
+    let resume_at = |start| WatchCreateRequest {
+        prev_kv: true,
+        ..watch("a", "", start)
+    };
+    let resumed = world.create(&mut stream, resume_at(end.compact_revision));
+    assert_eq!(resumed[1].events[0].prev_kv.as_ref().unwrap().value, "new");
+    let as_in_etcd = world.create(&mut stream, resume_at(written));
+    assert_eq!(as_in_etcd[1].events[0].prev_kv, None);
+}
