@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use quorate_types::{Code, Status};
 
-const GRPC_STATUS: &str = "grpc-status";
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: &str = "grpc-message";
 const GRPC_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
