@@ -59,16 +59,18 @@ pub struct JoinInfo {
     pub quorate: Option<String>,
 }
 
+impl JoinInfo {
+    /// A member has client URLs only after it has served.
+    fn has_served(&self) -> bool {
+        let mut members = self.membership.members.iter();
+        members.any(|known| known.id == self.member.0 && !known.client_ur_ls.is_empty())
+    }
+}
+
 /// Finds this member in the cluster and checks that it may join. Blocks.
 pub fn join(config: &Config, resolve: Resolve<'_>, peers: &dyn Peers, timeout: Duration) -> Result<JoinInfo, Error> {
     let joined = find_own_member(config, resolve, peers, timeout)?;
-    let known = joined
-        .membership
-        .members
-        .iter()
-        .find(|known| known.id == joined.member.0);
-    // A member has client URLs only after it has served.
-    if known.is_some_and(|known| !known.client_ur_ls.is_empty()) {
+    if joined.has_served() {
         return Err(Error::AlreadyBootstrapped(joined.member));
     }
     if joined.quorate.is_none() {
@@ -91,7 +93,7 @@ pub fn find_own_member(
     let listed = initial_cluster::join(&config.founding())?;
     let addresses = Addresses::new(resolve, timeout);
     let mut refused = BTreeMap::new();
-    let mut found = None;
+    let mut found: Option<JoinInfo> = None;
     for (url, response) in peers.get(&listed.other_urls(), peers::MEMBERS, MEMBERS_TIMEOUT) {
         let (reply, membership) = match response.and_then(read) {
             Ok(read) => read,
@@ -103,14 +105,19 @@ pub fn find_own_member(
         };
         match recognise(&listed, &membership, addresses) {
             Ok(_) if reply.is_too_old() => return Err(Error::Incompatible(too_old(url))),
+            // If one peer knows that this member has served, another that does not is only behind.
+            Ok(member) if found.as_ref().is_some_and(|served| served.member == member) => {}
             Ok(member) => {
-                found = Some(JoinInfo {
+                let matched = found.insert(JoinInfo {
                     member,
                     membership,
                     by: url,
                     quorate: reply.quorate,
                 });
-                break;
+                // A peer that has missed a replacement still lists the former member at this URL.
+                if !matched.has_served() {
+                    break;
+                }
             }
             Err(reason) => {
                 let membership = go_text(&membership);

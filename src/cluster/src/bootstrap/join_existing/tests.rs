@@ -104,6 +104,20 @@ fn mismatches_have_etcds_texts() {
     );
 }
 
+#[test]
+fn a_peer_that_has_missed_a_replacement_does_not_prevent_a_join() {
+    let with_third = |id| [&three()[..2], &[member(id, &[C], true)]].concat();
+    let peers = |first: &[String]| {
+        let peers = MockPeers::default().members(A, CLUSTER, first);
+        peers.members(B, CLUSTER, &three()).version(B, "3.7.0")
+    };
+    assert_eq!(join_with(&peers(&with_third(9))).unwrap().member, MemberId(3));
+    assert_eq!(
+        refusal(&peers(&with_third(3))),
+        "member 3 has already been bootstrapped"
+    );
+}
+
 /// `member add` has returned, but one of the other members has not applied it yet.
 #[test]
 fn a_stale_member_list_does_not_prevent_a_join() {
