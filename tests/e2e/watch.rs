@@ -251,6 +251,38 @@ async fn compaction_at_a_key_written_twice_keeps_the_last() {
     assert_serves(&mut own.node).await;
 }
 
+/// The deletion has no previous pair, and no compaction has taken one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_lives_within_one_transaction_cancels_no_watcher() {
+    let own = start();
+    let rpc = own.node.rpc();
+    let watch = async |start_revision| {
+        let mut with_prevs = create("a", start_revision);
+        with_prevs.prev_kv = true;
+        let mut stream = rpc.bidi(WATCH, &request(with_prevs)).await.unwrap();
+        assert!(next(&mut stream).await.created);
+        stream
+    };
+    let live = watch(0).await;
+    let from_key = DeleteRangeRequest {
+        key: "a".into(),
+        range_end: "\0".into(),
+        ..DeleteRangeRequest::default()
+    };
+    let ops = [
+        Op::RequestPut(PutRequest::new("a", "1", 0)),
+        Op::RequestDeleteRange(from_key),
+    ];
+    let txn = TxnRequest {
+        success: ops.map(|op| RequestOp { request: Some(op) }).into(),
+        ..TxnRequest::default()
+    };
+    let _: TxnResponse = rpc.unary(TXN, &txn).await.unwrap();
+    for mut stream in [live, watch(1).await] {
+        assert_eq!(next(&mut stream).await.events.len(), 2);
+    }
+}
+
 /// A watcher with a future start revision gets no event from before that revision (etcd#20221).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn future_watch_gets_no_old_event() {

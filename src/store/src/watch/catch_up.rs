@@ -66,11 +66,18 @@ impl Job {
             Scope::Range(range) => history.read(range, self.from, REVISIONS_PER_RESPONSE, self.bytes_max)?,
             Scope::Sweep(ranges) => history.read_ranges(ranges.clone(), self.from, SWEEP_REVISIONS, self.bytes_max)?,
         };
+        // After the read, because a compaction may have come during it.
+        let compacted = history.compacted();
         let mut changes = Vec::new();
         for batch in replay.batches {
             debug_assert!(batch.revision >= self.from && batch.revision <= replay.through);
             let revision = batch.revision;
-            changes.extend(batch.events.into_iter().map(|event| Change::new(event, revision)));
+            changes.extend(
+                batch
+                    .events
+                    .into_iter()
+                    .map(|event| Change::from_history(event, revision, compacted)),
+            );
         }
         let mut through = replay.through;
         if self.with_prev {

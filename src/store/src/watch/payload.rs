@@ -25,6 +25,8 @@ const EVENT_OVERHEAD: usize = 320;
 pub(super) struct Change {
     event: Event,
     revision: Revision,
+    /// Whether the key existed before the transaction.
+    replaces_pair: bool,
     /// The pair that the event replaced. It is read once, if a watcher wants it.
     prev: OnceLock<Option<Box<mvccpb::KeyValue>>>,
     /// The length of that pair's value, if the event is queued before the pair is read.
@@ -35,7 +37,14 @@ pub(super) struct Change {
 
 impl Change {
     pub(super) fn new(event: Event, revision: Revision) -> Arc<Self> {
+        Self::from_history(event, revision, -1)
+    }
+
+    /// Up to the `compacted` revision, history has forgotten which pair an event replaced.
+    pub(super) fn from_history(event: Event, revision: Revision, compacted: i64) -> Arc<Self> {
+        let is_creation = matches!(event.kind, EventKind::Put { version: 1, .. });
         Arc::new(Self {
+            replaces_pair: event.prev.is_some() || revision.0 <= compacted && !is_creation,
             event,
             revision,
             prev: OnceLock::new(),
@@ -65,10 +74,8 @@ impl Change {
         self.prev.get().and_then(|pair| pair.as_deref())
     }
 
-    /// Whether the key existed before. The event alone may not tell, because compaction makes history forget the
-    /// previous version.
     pub(super) fn replaces_pair(&self) -> bool {
-        !matches!(self.event.kind, EventKind::Put { version: 1, .. })
+        self.replaces_pair
     }
 
     /// Whether the previous pair has yet to be looked up.

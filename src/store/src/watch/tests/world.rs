@@ -248,12 +248,12 @@ impl History for FakeHistory {
             .iter()
             .filter(|batch| (from.0..=last).contains(&batch.revision.0))
         {
-            let events: Vec<Event> = batch
-                .events
-                .iter()
-                .filter(|event| range.contains(&event.key))
-                .cloned()
-                .collect();
+            let replayed = |event: &Event| Event {
+                prev: event.prev.filter(|_| batch.revision.0 > state.compacted),
+                ..event.clone()
+            };
+            let wanted = batch.events.iter().filter(|event| range.contains(&event.key));
+            let events: Vec<Event> = wanted.map(replayed).collect();
             if events.is_empty() {
                 continue;
             }
