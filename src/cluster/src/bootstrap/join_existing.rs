@@ -93,7 +93,8 @@ pub fn find_own_member(
     let listed = initial_cluster::join(&config.founding())?;
     let addresses = Addresses::new(resolve, timeout);
     let mut refused = BTreeMap::new();
-    let mut found: Option<JoinInfo> = None;
+    let mut found = None;
+    let mut served = Vec::new();
     for (url, response) in peers.get(&listed.other_urls(), peers::MEMBERS, MEMBERS_TIMEOUT) {
         let (reply, membership) = match response.and_then(read) {
             Ok(read) => read,
@@ -106,7 +107,7 @@ pub fn find_own_member(
         match recognise(&listed, &membership, addresses) {
             Ok(_) if reply.is_too_old() => return Err(Error::Incompatible(too_old(url))),
             // If one peer knows that this member has served, another that does not is only behind.
-            Ok(member) if found.as_ref().is_some_and(|served| served.member == member) => {}
+            Ok(member) if served.contains(&member) => {}
             Ok(member) => {
                 let matched = found.insert(JoinInfo {
                     member,
@@ -118,6 +119,7 @@ pub fn find_own_member(
                 if !matched.has_served() {
                     break;
                 }
+                served.push(member);
             }
             Err(reason) => {
                 let membership = go_text(&membership);
