@@ -47,7 +47,7 @@ fn validate_names_what_would_stop_the_start() {
         &format!("--cert-file={}", tls.client.key.display()),
         &format!("--key-file={}", tls.client.cert.display()),
     ];
-    let cases: [(&[&str], &str); 7] = [
+    let cases: [(&[&str], &str); 8] = [
         (&swapped, "TLS certificates"),
         (&["--no-such-flag"], "no-such-flag"),
         (&["--heartbeat-interval=5000"], "election-timeout"),
@@ -57,6 +57,7 @@ fn validate_names_what_would_stop_the_start() {
             &["--require-auth", "--root-password-file=/nowhere/password"],
             "read --root-password-file",
         ),
+        (&["--force-new-cluster"], "needs the data of a member"),
         (&["1"], "a running process has the old ones"),
     ];
     for (flags, cause) in cases {

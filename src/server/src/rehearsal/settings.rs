@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use quorate_cluster::bootstrap;
 use quorate_cluster::peer::dial::Dialer;
 use quorate_config::{ClusterState, Config, Discovery, tls};
 use quorate_datadir::convert::Trial;
@@ -66,8 +67,12 @@ pub fn check_directories(config: &Config, report: &mut Report) {
             report.note(format_args!(
                 "{name} has no data, so the start will create a new member"
             ));
+            let is_auto = config.initial_cluster_state == ClusterState::Auto;
+            if config.force_new_cluster && !is_auto {
+                errors.push(bootstrap::Error::NothingToForce(root.clone()).into());
+            }
             // With `auto` or discovery, the list of members may come from elsewhere.
-            if config.initial_cluster_state != ClusterState::Auto && matches!(config.discovery, Discovery::None) {
+            if !is_auto && matches!(config.discovery, Discovery::None) {
                 errors.extend(initial_cluster::join(&config.founding()).err().map(Into::into));
             }
             let password_file = config.root_password_file.as_deref().filter(|_| config.require_auth);
