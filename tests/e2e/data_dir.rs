@@ -223,25 +223,34 @@ fn an_interrupted_restore_does_not_start_as_an_empty_cluster() {
 }
 
 #[test]
-fn a_restored_member_sets_the_old_log_on_its_own_disk_aside() {
+fn a_log_on_its_own_disk_follows_restores_and_the_way_back() {
     let place = TestDir::new();
     let (log, snapshot) = (place.path().join("log"), place.path().join("snapshot"));
     let mut node = Node::start(Config::new(binary(), place.path()).flag(&format!("--wal-dir={}", text(&log))));
     let endpoint = format!("--endpoints={}", node.config.client_url());
     quoratectl::ok(&[&endpoint, "put", "key", "restored"]);
     quoratectl::ok(&[&endpoint, "snapshot", "save", text(&snapshot)]);
-    for kept in ["before-restore", "before-restore.2"] {
-        quoratectl::ok(&[&endpoint, "put", "key", "given up"]);
+    let data_dir = node.config.data_dir();
+    let former = ["first", "second"].map(|value| {
+        quoratectl::ok(&[&endpoint, "put", "key", value]);
         node.terminate();
-        let data_dir = node.config.data_dir();
-        fs::remove_dir_all(&data_dir).unwrap();
+        let former = place.path().join(value);
+        fs::rename(&data_dir, &former).unwrap();
         quoratectl::ok(&["snapshot", "restore", text(&snapshot), "--data-dir", text(&data_dir)]);
         node.restart();
         assert!(quoratectl::ok(&[&endpoint, "get", "key"]).contains("restored"));
-        assert!(log.join(kept).join("0000000000000001.wal").exists());
-    }
-    quoratectl::ok(&[&endpoint, "put", "key", "new"]);
+        (value, former)
+    });
+    // After the kill, only the log has this value.
+    quoratectl::ok(&[&endpoint, "put", "key", "third"]);
     node.kill();
-    node.restart();
-    assert!(quoratectl::ok(&[&endpoint, "get", "key"]).contains("new"));
+    let mut present = place.path().join("third");
+    for (value, former) in former.into_iter().chain([("third", present.clone())]) {
+        fs::rename(&data_dir, &present).unwrap();
+        fs::rename(&former, &data_dir).unwrap();
+        node.restart();
+        assert!(quoratectl::ok(&[&endpoint, "get", "key"]).contains(value));
+        node.kill();
+        present = former;
+    }
 }

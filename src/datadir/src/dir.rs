@@ -21,6 +21,7 @@
 
 mod boot_counter;
 mod error;
+mod former_logs;
 mod founding_promise;
 mod identity;
 mod lock;
@@ -190,7 +191,7 @@ impl Paths {
     }
 
     pub fn require_log(&self, record: &Record) -> Result<(), Error> {
-        if record.log_made && !self.has_log()? {
+        if record.log_made && !self.has_log()? && !self.has_kept_log(record) {
             return Err(Error::LogMissing {
                 member: record.member,
                 path: self.wal.clone(),
@@ -387,6 +388,11 @@ impl DataDir {
     /// Whether the directory holds a member's identity. Reads only.
     pub fn is_initialized(root: &Path) -> bool {
         Paths::new(root, None).identity.exists()
+    }
+
+    /// Whether a start would find the log of another member. Reads only.
+    pub fn has_foreign_log(root: &Path, wal_dir: Option<&Path>, record: &Record) -> Result<bool, Error> {
+        Paths::new(root, wal_dir).has_foreign_log(record)
     }
 
     pub fn root(&self) -> &Path {

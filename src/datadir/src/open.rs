@@ -51,9 +51,7 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
         Store::open(&path, options.store, options.events).map_err(|error| OpenError::of_store(error, &path))?;
     check_store(&store, &path, record)?;
 
-    if record.began_with_data() && !record.log_made {
-        dir.set_old_log_aside()?;
-    }
+    dir.claim_log(record)?;
     options.log.make_room = Arc::new(store.reserve_lender());
     options.log.dispensable_upto = Some(store.durable().last.index);
     let wal = open_log(dir, record, options.log, required_entry(&store))?;

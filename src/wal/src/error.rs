@@ -37,7 +37,7 @@ pub enum Error {
     /// entries.
     #[error(
         "log segment {segment} in {} is part of another member's log (owner {found:016x}, expected {expected:016x}): \
-         give each member its own log directory. After a restore, move the old log out of it",
+         give each member its own log directory",
         dir.display()
     )]
     Owner {

@@ -51,6 +51,7 @@ pub use disk::{Disk, File, RealDisk};
 pub use entry::{Done, Entry, LogPos};
 pub use error::Error;
 pub use options::{Observer, Options, Recovered, SLOW_SYNC, Torn};
+pub use owner::owner_of;
 pub use scrub::Scrub;
 pub use segment::SegmentId;
 #[cfg(any(test, feature = "testing"))]

@@ -1,10 +1,18 @@
 //! Checks that all files in the log's directory belong to one owner, before any of their contents are used.
 
+use std::io::Read;
 use std::path::Path;
 
 use crate::Error;
 use crate::format::{self, HEADER};
 use crate::segment::SegmentId;
+
+/// The owner in the header of a segment or a spare. `None` if the file has no valid header, or can't be read.
+pub fn owner_of(file: &Path) -> Option<u64> {
+    let mut header = [0; HEADER];
+    std::fs::File::open(file).ok()?.read_exact(&mut header).ok()?;
+    format::header_owner(&header)
+}
 
 /// The owner that all headers in a directory have to name.
 #[derive(Debug)]

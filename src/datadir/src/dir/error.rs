@@ -43,8 +43,9 @@ pub enum Error {
     #[error("{} can't be read: {reason}", path.display())]
     Corrupt { path: PathBuf, reason: String },
     #[error(
-        "{} is missing, but there is data beside it: without this file the identity of the member is unknown. Restore \
-         the file, or remove the member, wipe the directory and add it again. For a sole member, run `quoratectl repair`",
+        "{} is missing, but there is data beside it or in --wal-dir: without this file the identity of the member is \
+         unknown. Restore the file, or remove the member, wipe both directories and add it again. For a sole member, run \
+         `quoratectl repair`",
         path.display()
     )]
     IdentityLost { path: PathBuf },

@@ -12,7 +12,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::Path;
 
 use quorate_os::atomic_file;
@@ -63,12 +63,17 @@ pub(super) fn finish(paths: &Paths) -> Result<(), Error> {
             read => read?,
         };
         let belongs_to = Some(removed_by(paths, record.as_ref())?);
-        if !paths.wal.starts_with(&paths.member) {
+        let link = fs::read_link(paths.member.join("wal")).ok();
+        if !paths.wal.starts_with(&paths.member) || link.is_some() {
             let member = record.as_ref().map_or(MemberId(0), |record| record.member);
             move_log(&paths.wal, member)?;
         }
         remove(&next)?;
         create_dir(&next)?;
+        if let Some(target) = link {
+            let path = next.join("wal");
+            symlink(target, &path).map_err(Error::io("create the link", &path))?;
+        }
         let promise = Promise {
             incarnation: rand::random(),
             list: None,

@@ -19,7 +19,7 @@ use quorate_types::{ClusterId, Lineage};
 use tracing::warn;
 
 use super::removed_member::{remove, rename, sync};
-use super::{DataDir, Error, Paths, entries, founding_promise, identity, is_log_file, lock};
+use super::{Error, Paths, entries, founding_promise, identity, lock};
 
 pub(super) const STAGED: &str = "staged";
 pub(super) const PREVIOUS: &str = "previous";
@@ -85,34 +85,6 @@ impl Superseded {
     }
 }
 
-impl DataDir {
-    /// A restore replaces the data directory, so a log on its own disk is still that of the former member. It moves within its
-    /// directory, which may be a whole volume.
-    pub(crate) fn set_old_log_aside(&self) -> Result<(), Error> {
-        let wal = self.wal();
-        let mut names = entries(wal)?;
-        names.retain(|name| is_log_file(name));
-        if names.is_empty() {
-            return Ok(());
-        }
-        let mut kept = wal.join("before-restore");
-        for copies in 2.. {
-            if !kept.exists() {
-                break;
-            }
-            kept = wal.join(format!("before-restore.{copies}"));
-        }
-        create_dirs(&kept)?;
-        sync(wal)?;
-        names
-            .iter()
-            .try_for_each(|name| rename(&wal.join(name), &kept.join(name)))?;
-        sync(&kept)?;
-        warn!(path = %kept.display(), "the log from before the restore is kept here; delete it when you no longer need it");
-        sync(wal)
-    }
-}
-
 fn keep(paths: &Paths, name: &str) -> Result<(), Error> {
     let previous = paths.root.join(PREVIOUS);
     let mut kept = previous.join(name);
@@ -130,7 +102,7 @@ fn keep(paths: &Paths, name: &str) -> Result<(), Error> {
     sync(&paths.root)
 }
 
-fn create_dirs(path: &Path) -> Result<(), Error> {
+pub(super) fn create_dirs(path: &Path) -> Result<(), Error> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(Error::io("create directory", path))
 }

@@ -353,3 +353,20 @@ fn the_data_of_a_removed_member_is_moved_aside() {
         assert!(open().promise().unwrap().unwrap().belongs_to.is_some());
     }
 }
+
+#[test]
+fn a_linked_log_stays_on_its_disk_after_a_removal() {
+    let temp = tempfile::tempdir().unwrap();
+    let (root, disk) = (temp.path().join("data"), temp.path().join("disk"));
+    let link = root.join("member/wal");
+    DataDir::open(&root, None).unwrap().write_record(&new_record()).unwrap();
+    fs::rename(&link, &disk).unwrap();
+    std::os::unix::fs::symlink(&disk, &link).unwrap();
+    fs::write(disk.join("0000000000000001.wal"), "old").unwrap();
+    DataDir::mark_removed(&root, None).unwrap();
+    DataDir::set_removed_aside(&root, None).unwrap();
+    assert!(is_new(&root, None).unwrap());
+    assert_eq!(fs::read_link(&link).unwrap(), disk);
+    let kept = disk.join(format!("removed.{}", new_record().member));
+    assert!(kept.join("0000000000000001.wal").exists());
+}
