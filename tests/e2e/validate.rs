@@ -1,5 +1,6 @@
 //! `quorate validate` checks settings beside the member that they will restart.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use quorate_kit::tls::Material;
@@ -31,9 +32,17 @@ fn validate_passes_beside_the_running_member_and_writes_nothing() {
     assert_eq!(code, Some(0), "{printed}");
     assert!(!data_dir.join("fixtures").exists());
 
-    let other_log = format!("--wal-dir={}", dir.path().join("elsewhere").display());
-    let (code, printed) = validate(&variables, &["--auto-tls", &other_log]);
-    assert!(code == Some(1) && printed.contains("elsewhere"), "{printed}");
+    let other_dir = TestDir::new();
+    let other = Node::start(Config::new(binary(), other_dir.path()));
+    let log_in = |dir: PathBuf| format!("--wal-dir={}", dir.display());
+    for (flag, cause) in [
+        (log_in(dir.path().join("elsewhere")), "elsewhere"),
+        (log_in(other.config.data_dir().join("member/wal")), "another member"),
+        ("--expect-cluster-id=1234".to_owned(), "has data of cluster"),
+    ] {
+        let (code, printed) = validate(&variables, &["--auto-tls", &flag]);
+        assert!(code == Some(1) && printed.contains(cause), "{flag}: {printed}");
+    }
     node.assert_alive();
 }
 
@@ -47,7 +56,7 @@ fn validate_names_what_would_stop_the_start() {
         &format!("--cert-file={}", tls.client.key.display()),
         &format!("--key-file={}", tls.client.cert.display()),
     ];
-    let cases: [(&[&str], &str); 8] = [
+    let cases: [(&[&str], &str); 10] = [
         (&swapped, "TLS certificates"),
         (&["--no-such-flag"], "no-such-flag"),
         (&["--heartbeat-interval=5000"], "election-timeout"),
@@ -58,6 +67,11 @@ fn validate_names_what_would_stop_the_start() {
             "read --root-password-file",
         ),
         (&["--force-new-cluster"], "needs the data of a member"),
+        (
+            &["--initial-cluster=default=http://localhost:1"],
+            "--initial-advertise-peer-urls",
+        ),
+        (&["--initial-cluster-state=existing"], "no other member"),
         (&["1"], "a running process has the old ones"),
     ];
     for (flags, cause) in cases {

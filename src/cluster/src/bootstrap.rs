@@ -179,14 +179,7 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
     if let Some(mut record) = data_dir.record()? {
         // Bootstrap flags apply to new members only. This one has voted and acknowledged writes under its stored
         // identity, so it keeps that identity, and founds or joins as it first decided.
-        if config.expected_cluster != Some(AWAITS_RESTORE) {
-            expect(config, record.cluster, || {
-                format!("{} has data of cluster {}", root.display(), record.cluster)
-            })?;
-        }
-        if DataDir::is_rolled_back(root) && !config.force_new_cluster && !record.history.forcing {
-            return Err(quorate_datadir::Error::RolledBack { path: root.to_owned() }.into());
-        }
+        check_restart(config, &record)?;
         let counted = !record.origin.members().is_empty();
         if !counted {
             record.origin = InitialMembers::Founded(vec![alone(config, record.member)]);
@@ -245,6 +238,20 @@ fn prepared(data_dir: DataDir, record: Record, start: Start, boot: Boot) -> Prep
 }
 
 /// Checks that the cluster is the expected one, if the settings name one.
+/// Checks that a member with this identity may start again with these settings. Reads only.
+pub fn check_restart(config: &Config, record: &Record) -> Result<(), Error> {
+    let root = &config.data_dir;
+    if config.expected_cluster != Some(AWAITS_RESTORE) {
+        expect(config, record.cluster, || {
+            format!("{} has data of cluster {}", root.display(), record.cluster)
+        })?;
+    }
+    if DataDir::is_rolled_back(root) && !config.force_new_cluster && !record.history.forcing {
+        return Err(quorate_datadir::Error::RolledBack { path: root.clone() }.into());
+    }
+    Ok(())
+}
+
 fn expect(config: &Config, cluster: ClusterId, found: impl FnOnce() -> String) -> Result<(), Error> {
     match config.expected_cluster {
         Some(expected) if expected != cluster => Err(Error::OtherCluster {

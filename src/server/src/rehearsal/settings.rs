@@ -3,13 +3,15 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_cluster::bootstrap;
 use quorate_cluster::peer::dial::Dialer;
 use quorate_config::{ClusterState, Config, Discovery, tls};
+use quorate_datadir::addresses::system_resolve;
 use quorate_datadir::convert::Trial;
-use quorate_datadir::{Contents, initial_cluster, inspect};
+use quorate_datadir::{Contents, DataDir, initial_cluster, inspect};
 use quorate_runtime::logging::Output;
 use quorate_runtime::tls::ServerTls;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -61,29 +63,51 @@ pub fn check_directories(config: &Config, report: &mut Report) {
     if Trial::is_possible(root, wal_dir) {
         return report.note(format_args!("{name} has etcd's data, which `quorate rehearse` checks"));
     }
-    let mut errors: Vec<anyhow::Error> = Vec::new();
-    match inspect(root, wal_dir) {
-        Ok(Contents::Empty) => {
-            report.note(format_args!(
-                "{name} has no data, so the start will create a new member"
-            ));
-            let is_auto = config.initial_cluster_state == ClusterState::Auto;
-            if config.force_new_cluster && !is_auto {
-                errors.push(bootstrap::Error::NothingToForce(root.clone()).into());
+    let checked = inspect(root, wal_dir)
+        .map_err(Into::into)
+        .and_then(|contents| match contents {
+            Contents::Empty => {
+                report.note(format_args!(
+                    "{name} has no data, so the start will create a new member"
+                ));
+                check_first_start(config)
             }
-            // With `auto` or discovery, the list of members may come from elsewhere.
-            if !is_auto && matches!(config.discovery, Discovery::None) {
-                errors.extend(initial_cluster::join(&config.founding()).err().map(Into::into));
+            Contents::Ready(record) | Contents::Quarantined(record) => {
+                bootstrap::check_restart(config, &record)?;
+                let (_, log) = DataDir::files(root, wal_dir);
+                let is_foreign = DataDir::has_foreign_log(root, wal_dir, &record)?;
+                ensure!(!is_foreign, "{} has the log of another member", log.display());
+                Ok(())
             }
-            let password_file = config.root_password_file.as_deref().filter(|_| config.require_auth);
-            errors.extend(password_file.and_then(|file| require_auth::read_password(file).err()));
+            Contents::Removed(_) => {
+                report.note("the cluster has removed this member");
+                Ok(())
+            }
+        });
+    let obstacle = checked.err().map(|error| format!("Quorate would not start: {error:#}"));
+    report.check(Vec::from_iter(obstacle), format_args!("the data directory {name}"));
+}
+
+fn check_first_start(config: &Config) -> Result<()> {
+    let state = config.initial_cluster_state;
+    if config.force_new_cluster && state != ClusterState::Auto {
+        bail!(bootstrap::Error::NothingToForce(config.data_dir.clone()));
+    }
+    match (&config.discovery, state) {
+        (Discovery::None, ClusterState::New) => {
+            initial_cluster::found(&config.founding(), &system_resolve, Duration::ZERO)?;
         }
-        Ok(_) => report.passed(format_args!("{name} has a member's data and log")),
-        Err(error) => errors.push(error.into()),
+        (Discovery::None, ClusterState::Existing) => {
+            let others = initial_cluster::join(&config.founding())?.other_urls();
+            ensure!(!others.is_empty(), "--initial-cluster names no other member to join");
+        }
+        // The list of members may come from elsewhere.
+        _ => {}
     }
-    for error in errors {
-        report.obstacle(format_args!("Quorate would not start: {error:#}"));
+    if let Some(file) = config.root_password_file.as_deref().filter(|_| config.require_auth) {
+        require_auth::read_password(file)?;
     }
+    Ok(())
 }
 
 /// etcd keeps its file open, so it does not notice a new owner. Creates nothing.
