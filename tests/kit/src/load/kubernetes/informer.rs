@@ -171,7 +171,8 @@ impl Informer {
 
     /// `created` has the ids of the watches that the member has confirmed.
     fn record(&self, response: WatchResponse, created: &mut Vec<i64>) -> Option<End> {
-        if response.compact_revision > self.shared.compacting.load(Ordering::SeqCst) {
+        // The events of the compacted revision have lost their previous pairs, so a watch can resume only after it.
+        if response.compact_revision > self.shared.compacting.load(Ordering::SeqCst) + 1 {
             self.shared.violated(format!(
                 "a watch reports a compaction that nobody requested: {response:?}"
             ));
