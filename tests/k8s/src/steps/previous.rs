@@ -1,5 +1,6 @@
 //! What the previous release has installed is upgraded in place.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 
 use super::backup::{back_up_continuously, wait_backed_up, with_secret};
@@ -53,7 +54,13 @@ pub fn object(settings: &Settings) -> String {
     release.wait_healthy(3);
     back_up_continuously(&release);
     as_shop(&release, CERTIFICATE, "put /shop/kept yes").unwrap();
-    let user_secret = || release.get(&["secret", "shop-quorate"]).unwrap()["data"].take();
+    // The upgrade adds the members' URLs to the endpoints, so only the first one is compared.
+    let user_secret = || {
+        let mut data = release.get(&["secret", "shop-quorate"]).unwrap()["data"].take();
+        let endpoints = BASE64_STANDARD.decode(data["endpoints"].take().as_str().unwrap());
+        let endpoints = String::from_utf8(endpoints.unwrap()).unwrap();
+        (data, endpoints.split(',').next().map(str::to_owned))
+    };
     let credentials = user_secret();
     let members = release.ids();
     let starts = release.starts();
