@@ -73,8 +73,14 @@ pub fn wait_for_log(node: &Node, text: &str) {
 
 /// Runs an etcdctl command until the cluster accepts it, because it refuses changes for some seconds after others.
 pub fn change(node: &Node, args: &[&str]) {
+    let mut may_be_done = false;
     until(&args.join(" "), WAIT_TIMEOUT, || {
-        node.etcdctl().call(args).ok.then_some(())
+        let call = node.etcdctl().call(args);
+        let says = |texts: [&str; 2]| texts.iter().any(|text| call.err.contains(text));
+        // An attempt that has timed out can take effect all the same.
+        let is_done = may_be_done && says(["member not found", "Peer URLs already exists"]);
+        may_be_done |= says(["timed out", "deadline exceeded"]);
+        (call.ok || is_done).then_some(())
     });
 }
 
