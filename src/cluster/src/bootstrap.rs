@@ -237,7 +237,6 @@ fn prepared(data_dir: DataDir, record: Record, start: Start, boot: Boot) -> Prep
     }
 }
 
-/// Checks that the cluster is the expected one, if the settings name one.
 /// Checks that a member with this identity may start again with these settings. Reads only.
 pub fn check_restart(config: &Config, record: &Record) -> Result<(), Error> {
     let root = &config.data_dir;
@@ -252,6 +251,7 @@ pub fn check_restart(config: &Config, record: &Record) -> Result<(), Error> {
     Ok(())
 }
 
+/// Checks that the cluster is the expected one, if the settings name one.
 fn expect(config: &Config, cluster: ClusterId, found: impl FnOnce() -> String) -> Result<(), Error> {
     match config.expected_cluster {
         Some(expected) if expected != cluster => Err(Error::OtherCluster {
