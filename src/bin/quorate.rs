@@ -20,9 +20,7 @@ fn main() -> ExitCode {
     // By default, a busy thread returns the memory that others have freed only after 10,000 slow allocations. Under a fast fill
     // that adds 14 MiB.
     mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, 1000);
-    // Rows are allocated on one thread and freed on another. With these two, a full page belongs to no thread, and goes to the
-    // first one that frees a block in it. Under small puts that saves 2 MiB.
-    mimalloc::option_set(mimalloc::sys::mi_option_page_full_retain, 0);
-    mimalloc::option_set(mimalloc::sys::mi_option_page_reclaim_on_free, 1);
+    // Rows are allocated on one thread and freed on another. `page_reclaim_on_free` would move their pages along, which saves
+    // 1 MiB but makes a put cost a tenth more CPU time.
     quorate_server::exec_named_program().unwrap_or_else(quorate_server::main)
 }
