@@ -4,7 +4,7 @@ use super::consent::{self, Verdict};
 use super::{Step, member_problems, pod, switch};
 use crate::facts::tasks::TaskPhase::{self, Pending, Staging};
 use crate::facts::tasks::{Consent, Goal, JobState, Placement, Restore, Task, TaskStatus};
-use crate::facts::{MemberState, Membership, Ordinal, Pod, Slot, World};
+use crate::facts::{MemberState, Membership, Ordinal, Phase, Pod, Slot, World};
 use crate::plan::TaskAction;
 use crate::progress::Progress;
 use crate::reason::Reason;
@@ -63,7 +63,10 @@ fn candidates(world: &World, placement: &Placement) -> Vec<Ordinal> {
         let node = pod(world, *ordinal).and_then(|pod| pod.node.as_ref());
         let is_near = *placement == Placement::NearClaim(node.map(|node| node.name.clone()));
         // A pod that does not respond may be on a Node that is about to be reported as lost.
-        (!is_near, world.slots[ordinal].member_state == MemberState::Unresponsive)
+        let is_silent = world.slots[ordinal].member_state == MemberState::Unresponsive;
+        // Only a pod with the newest template has shown that it fits on a Node.
+        let is_old = pod(world, *ordinal).is_some_and(|pod| !pod.is_current);
+        (!is_near, is_silent, is_old)
     });
     ordinals
 }
@@ -88,6 +91,33 @@ fn wait_for_rollout(world: &World, phase: TaskPhase) -> Option<Step> {
     let text = "waits for the rollout, because all pods would restart with the newest template. If it is stuck, revert the \
                 last change, or delete the old pods";
     (has_old_pod && is_doubtful).then(|| Step::working(phase, Reason::WaitsForPod, text))
+}
+
+/// Without a quorum, no rollout has tried the newest template, and the restored cluster depends on its first member. So that pod
+/// tries it alone before the switch. If it fits on no Node, the next one gets the data.
+fn try_template(world: &World, restore: &Restore, status: &mut TaskStatus, first: Ordinal) -> Option<Step> {
+    let mut pods = world.slots.values().filter_map(|slot| slot.pod.as_ref());
+    if matches!(world.table, Membership::Confirmed { .. }) || pods.all(|pod| pod.is_current || pod.is_down()) {
+        return None;
+    }
+    let text = format!(
+        "waits until {} runs with the newest template. If it can't, revert the last change",
+        world.pod_name(first)
+    );
+    let waiting = Step::working(Staging, Reason::WaitsForPod, text);
+    match pod(world, first).filter(|pod| !pod.is_stopping()) {
+        Some(pod) if !pod.is_current => Some(waiting.with(TaskAction::RestartPods(vec![(first, pod.uid.clone())]))),
+        Some(pod) if pod.phase == Phase::Running => None,
+        // The scheduler has refused it.
+        Some(pod) if pod.node.is_none() && pod.problem.is_some() => {
+            let Some(next) = candidates(world, &restore.placement).first().copied() else {
+                return Some(waiting);
+            };
+            status.pod = Some(next);
+            Some(staging(world, next, None))
+        }
+        _ => Some(waiting),
+    }
 }
 
 fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
@@ -185,7 +215,12 @@ fn stage(
         _ => {
             // Again, because the template may have changed during the staging.
             let waiting = wait_for_rollout(world, Staging);
-            return waiting.unwrap_or_else(|| switch::begin(world, task, Goal::Restore(cluster), pod));
+            let step = waiting.unwrap_or_else(|| switch::begin(world, task, Goal::Restore(cluster), pod));
+            // Last, so that no pod restarts for a restore that can't switch anyway.
+            if step.action.is_some() && matches!(verdict, Verdict::MayReplace) {
+                return try_template(world, restore, status, pod).unwrap_or(step);
+            }
+            return step;
         }
     };
     Step::working(

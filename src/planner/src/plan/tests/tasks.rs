@@ -129,8 +129,8 @@ fn replacing() -> World {
     world
 }
 
-#[test]
-fn a_restore_switches_only_if_all_pods_can_restart() {
+/// The same, when its data are in the first volume.
+fn staged() -> World {
     let mut world = replacing();
     let status = &mut world.tasks.all[0].status;
     status.phase = TaskPhase::Staging;
@@ -147,7 +147,43 @@ fn a_restore_switches_only_if_all_pods_can_restart() {
         },
         is_unschedulable: false,
     });
-    let switches = |world: &World| matches!(decide(world), Some(Action::Task(TaskAction::Rebind { .. })));
+    world
+}
+
+fn switches(world: &World) -> bool {
+    matches!(decide(world), Some(Action::Task(TaskAction::Rebind { .. })))
+}
+
+#[test]
+fn without_a_quorum_a_restore_begins_with_a_pod_that_fits_with_the_newest_template() {
+    let mut world = staged().without_quorum();
+    (0..3).for_each(|ordinal| world.pod(ordinal).is_current = false);
+    let restart = TaskAction::RestartPods(vec![(Ordinal(0), uid("pod", 0))]);
+    assert_eq!(decide(&world), Some(Action::Task(restart)));
+    world.pod(0).phase = Phase::Terminating;
+    assert_eq!(decide(&world), None);
+
+    world.pod(0).phase = Phase::Running;
+    world.pod(0).is_current = true;
+    assert!(switches(&world));
+
+    world.pod(0).phase = Phase::Pending;
+    world.pod(0).node = None;
+    let chosen = |world: &World| (plan(world).updates[0].status.pod, decide(world));
+    assert_eq!(
+        chosen(&world),
+        (Some(Ordinal(0)), None),
+        "the scheduler has not decided"
+    );
+    world.pod(0).problem = Some("Unschedulable".into());
+    assert_eq!(chosen(&world), (Some(Ordinal(1)), None));
+    world.pod(2).is_current = true;
+    assert_eq!(chosen(&world), (Some(Ordinal(2)), None));
+}
+
+#[test]
+fn a_restore_switches_only_if_all_pods_can_restart() {
+    let mut world = staged();
     assert!(switches(&world));
 
     assert!(
