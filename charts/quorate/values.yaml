@@ -50,7 +50,7 @@ clusterDomain: cluster.local
 ipv6: false
 
 # How pods are replaced after a change. Empty: keep the StatefulSet's strategy, initially RollingUpdate.
-# From Kubernetes 1.37 on, an upgrade then chooses OnDelete if the controller manages the release.
+# From Kubernetes 1.37 on, the controller then changes it to OnDelete.
 # RollingUpdate: Kubernetes replaces them, and Helm can wait for that.
 # OnDelete: the Quorate controller replaces them, the leader last, or you delete them one by one.
 updateStrategy: ""

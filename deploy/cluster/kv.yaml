@@ -120,6 +120,7 @@ metadata:
   annotations:
     quorate.io/founders: "3"
     quorate.io/client-secret: "kv-client"
+    quorate.io/auto-update-strategy: "true"
     quorate.io/volume-bytes: "8589934592"
 spec:
   replicas: 3

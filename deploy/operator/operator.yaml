@@ -85,6 +85,12 @@ rules:
     verbs:
     - patch
   - apiGroups:
+    - ""
+    resources:
+    - namespaces
+    verbs:
+    - get
+  - apiGroups:
     - apps
     resources:
     - statefulsets

@@ -272,10 +272,25 @@ pub fn the_controller_takes_over_rollouts_that_could_spread(server: &Server) {
         );
     }
     assert!(server.notes("spread").contains("replaces all pods at once"));
-    let status = json!({ "metadata": { "annotations": { "quorate.io/status": "AsWanted" } } });
-    server.patch(&members("spread"), "quorate-controller", &status);
-    assert_eq!(upgrade(&[r#"updateStrategy="RollingUpdate""#])["type"], "RollingUpdate");
+    let is_open = || {
+        let set = server.get(&members("spread"));
+        set.at("/metadata/annotations")["quorate.io/auto-update-strategy"] == "true"
+    };
+    assert!(is_open());
+
+    // As the controller does it.
+    let strategy = json!({ "type": "OnDelete", "rollingUpdate": null });
+    let change = json!({ "spec": { "updateStrategy": strategy } });
+    server.patch(&members("spread"), "quorate-controller", &change);
     assert_eq!(upgrade(&[]), json!({ "type": "OnDelete" }));
+    let set = server.get(&members("spread"));
+    let mut managers = set.at("/metadata/managedFields").as_array().unwrap().clone();
+    managers.retain(|entry| entry["manager"] != "quorate-controller");
+    let change = json!({ "metadata": { "managedFields": managers } });
+    server.patch(&members("spread"), "quorate-controller", &change);
+
+    assert_eq!(upgrade(&[r#"updateStrategy="RollingUpdate""#])["type"], "RollingUpdate");
+    assert!(!is_open());
 }
 
 pub fn no_upgrade_restarts_a_pod_whose_claim_is_deleted(server: &Server) {

@@ -8,7 +8,11 @@ clusters:
   - apiGroups: ["quorate.io"]
     resources: [quorateclusters/status]
     verbs: [patch]
-  # the members, also those of the chart; deleted only to change the template of the claims
+  # a namespace that is being deleted must not wait for a finalizer
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
+  # the members, also those of the chart; deleted only with their cluster, or to change the template of the claims
   - apiGroups: ["apps"]
     resources: [statefulsets]
     verbs: [create, delete, get, list, patch, watch]

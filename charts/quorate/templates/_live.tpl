@@ -62,19 +62,13 @@ can't found a second cluster beside it.
 {{- end -}}
 
 {{/*
-The value, or else what the StatefulSet has. Without a cluster to look at, Kubernetes' default applies.
-
-Where a rolling update has maxUnavailable, as from Kubernetes 1.37 on, it replaces all unready pods at once. No member is ready
-without a quorum, so one fault during a stuck upgrade would give all of them the bad template. The controller therefore takes
-over, if it manages the release. That waits until Helm has set the field, because it can't remove it otherwise.
+The value, or else what the StatefulSet has. Without a cluster to look at, Kubernetes' default applies. So the
+controller can change to OnDelete, which it does where a rolling update would replace all unready pods at once.
 */}}
 {{- define "quorate.updateStrategy" -}}
-{{- $set := include "quorate.live" . | fromJson -}}
-{{- $live := dig "spec" "updateStrategy" dict $set -}}
+{{- $live := dig "spec" "updateStrategy" dict (include "quorate.live" . | fromJson) -}}
 {{- $isOffline := empty (lookup "apps/v1" "StatefulSet" .Release.Namespace "") -}}
-{{- $hasController := dig "metadata" "annotations" "quorate.io/status" "" $set -}}
-{{- $canSpread := dig "metadata" "managedFields" list $set | toJson | contains "f:maxUnavailable" -}}
-{{- $type := .Values.updateStrategy | default (and $hasController $canSpread "OnDelete") | default $live.type | default (ternary "" "RollingUpdate" $isOffline) -}}
+{{- $type := .Values.updateStrategy | default $live.type | default (ternary "" "RollingUpdate" $isOffline) -}}
 {{- if eq $type "RollingUpdate" -}}
 {{- $default := dict "partition" 0 -}}
 {{- if semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version }}{{ $_ := set $default "maxUnavailable" 1 }}{{ end -}}

@@ -52,6 +52,9 @@ metadata:
     {{- with .Values.commonLabels }}
     quorate.io/common-labels: {{ toJson . | quote }}
     {{- end }}
+    {{- if not .Values.updateStrategy }}
+    quorate.io/auto-update-strategy: "true"
+    {{- end }}
     quorate.io/volume-bytes: {{ include "quorate.bytes" .Values.storage.size | quote }}
     quorate.io/chart: {{ .Chart.Name | quote }}
     quorate.io/replica-count: {{ .Values.replicaCount | quote }}

@@ -89,10 +89,14 @@ pub fn has_old_class(set: &StatefulSet, claim: &PersistentVolumeClaim) -> bool {
 
 /// Notes the settings from which a template was made. They are compared in its place, because a platform's webhook may change
 /// the template, and the controller would then replace it for ever.
+///
+/// Also protects from pruning the claims that Kubernetes creates while the controller is down.
 pub fn stamp(template: &mut PersistentVolumeClaim, storage: &Storage) {
-    template
-        .annotations_mut()
-        .insert(names::STORAGE_DIGEST.to_owned(), settings(storage));
+    let annotations = template.annotations_mut();
+    annotations.insert(names::STORAGE_DIGEST.to_owned(), settings(storage));
+    for (key, value) in names::keep_annotations() {
+        annotations.entry(key).or_insert(value);
+    }
 }
 
 fn settings(storage: &Storage) -> String {

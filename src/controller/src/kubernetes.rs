@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{self as core, Pod};
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, PostParams,
     Preconditions,
@@ -112,6 +112,13 @@ impl Namespace {
         )
         .await;
         or_default(resources.map(|_| true))
+    }
+
+    /// Whether the namespace is being deleted. A Role in it is enough to ask that.
+    pub async fn is_terminating(&self) -> Result<bool, Error> {
+        let api = Api::<core::Namespace>::all(self.client.clone());
+        let found = with_timeout(&format!("read Namespace {}", self.name), api.get_opt(&self.name)).await?;
+        Ok(found.is_some_and(|namespace| namespace.metadata.deletion_timestamp.is_some()))
     }
 
     /// `None` if there is no such object.

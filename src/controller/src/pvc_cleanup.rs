@@ -1,26 +1,32 @@
 //! Carries out `storage.onDelete`.
 //!
 //! ```text
-//!   Delete ─► finalizer ─► cluster is deleted ─► still Delete? ─► it owns claims and Secrets ─► Kubernetes deletes all
+//!   Delete ─► finalizer ─► cluster is deleted ─► still Delete? ─► StatefulSet is deleted
+//!                                                                  └► cluster owns claims and Secrets ─► Kubernetes deletes all
 //! ```
 //!
-//! Until then nothing owns them, so a return to `Keep` needs no controller. The exception is a controller with only a Role in
-//! the namespace. Kubernetes deletes that Role with the namespace, and nothing could remove a finalizer then. So it sets the
-//! owner in advance.
+//! Until then nothing owns them, so a return to `Keep` needs no controller.
+
+use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::{Resource as _, ResourceExt as _};
+use kube::{Client, Resource as _, ResourceExt as _};
 use serde_json::json;
+use tracing::debug;
 
 use crate::crd::{OnDelete, QuorateCluster, TlsMode};
-use crate::kubernetes::{Error, Namespace, Object};
+use crate::kubernetes::{Error, Namespace, Object, or_default};
 use crate::objects::names;
-use crate::observe::resources::{self, Resources};
+use crate::observe::resources;
+use crate::reconcile::retention;
 use crate::{apply, layout, secrets};
 
 const FINALIZER: &str = "quorate.io/volumes";
+
+/// Kubernetes waits five seconds before it empties a deleted namespace.
+const NAMESPACE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Takes the claims and the Secrets from the cluster, which may own them from an earlier `Delete` or release.
 pub async fn keep(namespace: &Namespace, owner: &QuorateCluster) -> Result<(), Error> {
@@ -61,61 +67,90 @@ fn without<'a>(owner: &QuorateCluster, object: &'a impl Object) -> Option<Vec<&'
     (others.len() < all.len()).then_some(others)
 }
 
-/// For a cluster that has its StatefulSet, so that one which never had the volumes can't delete them.
-pub async fn prepare(
-    namespace: &Namespace,
-    owner: &QuorateCluster,
-    resources: &mut Resources,
-    uses_finalizer: bool,
-) -> Result<(), Error> {
-    match (deletes(owner), uses_finalizer) {
-        (false, _) => Ok(()),
-        (true, true) => set_finalizer(namespace, owner, true).await,
-        (true, false) => own(namespace, owner, Some(&resources.set), &mut resources.claims).await,
+/// Makes the finalizer follow the policy, for a cluster that is not being deleted.
+pub async fn prepare(namespace: &Namespace, owner: &QuorateCluster, set: Option<&StatefulSet>) -> Result<(), Error> {
+    if !deletes(owner) {
+        return remove_finalizer(namespace, owner).await;
+    }
+    if !has_finalizer(owner, FINALIZER) && namespace.is_terminating().await? {
+        return Ok(());
+    }
+    set_finalizer(namespace, owner, used_claims(owner, set)).await
+}
+
+/// Lets a deleted cluster go. Returns false if that takes another round. `volumes`: a client that may change volumes.
+pub async fn finalize(namespace: &Namespace, owner: &QuorateCluster, volumes: Option<&Client>) -> Result<bool, Error> {
+    // `--cascade=orphan` keeps everything. Kubernetes removes that finalizer only after the StatefulSet's owner, so the
+    // StatefulSet must be read after the cluster.
+    if has_finalizer(owner, FINALIZER) && deletes(owner) && !has_finalizer(owner, "orphan") {
+        let name = owner.name_any();
+        let set = namespace.get::<StatefulSet>(&name).await?;
+        if let Some(used) = used_claims(owner, set.as_ref()) {
+            // It could still create claims.
+            if let Some(set) = set.filter(|set| set.metadata.deletion_timestamp.is_none()) {
+                set_finalizer(namespace, owner, Some(used)).await?;
+                let uid = set.uid().unwrap_or_default();
+                or_default(namespace.delete::<StatefulSet>(&name, &uid, None).await)?;
+                return Ok(false);
+            }
+            // By name, as the StatefulSet finds them, because a claim that was restored by hand may have no labels.
+            let is_used = |claim: &PersistentVolumeClaim| {
+                layout::ordinal("data-", &name, &claim.name_any()).is_some_and(|ordinal| ordinal.0 < used)
+            };
+            let mut claims = namespace.list("", is_used).await?;
+            if let Some(client) = volumes {
+                retention::release_all(client, owner, &claims).await?;
+            }
+            own(namespace, owner, &mut claims).await?;
+        }
+    }
+    remove_finalizer(namespace, owner).await?;
+    Ok(true)
+}
+
+/// For a controller that has only a Role in this namespace. Kubernetes deletes that Role with the namespace, and nothing could
+/// remove the finalizers then. They are not needed either, because the claims go with the namespace.
+pub async fn yield_to_namespace_deletion(namespace: Namespace) {
+    loop {
+        if let Err(error) = remove_finalizers_if_terminating(&namespace).await {
+            // The watches warn of a namespace that is out of reach.
+            debug!(namespace = %namespace.name, %error, "could not check whether the namespace is being deleted");
+        }
+        tokio::time::sleep(NAMESPACE_POLL_INTERVAL).await;
     }
 }
 
-/// Lets a deleted cluster go, and removes a finalizer that has no purpose any more.
-pub async fn finalize(namespace: &Namespace, owner: &QuorateCluster, uses_finalizer: bool) -> Result<(), Error> {
-    let is_deleted = owner.metadata.deletion_timestamp.is_some();
-    if !has_finalizer(owner, FINALIZER) || deletes(owner) && uses_finalizer && !is_deleted {
-        return Ok(());
-    }
-    if deletes(owner) && is_deleted {
-        // `--cascade=orphan` keeps everything. Kubernetes removes that finalizer only after the StatefulSet's owner, so the
-        // StatefulSet must be read after the cluster.
-        let name = owner.name_any();
-        let set = namespace.get::<StatefulSet>(&name).await?;
-        let is_left = |set: &StatefulSet| resources::owner(set) != owner.metadata.uid.as_deref();
-        if !has_finalizer(owner, "orphan") && !set.as_ref().is_some_and(is_left) {
-            let labels = format!("{}={},{}={name}", names::NAME_LABEL, names::APP, names::INSTANCE_LABEL);
-            let mut claims = namespace.list::<PersistentVolumeClaim>(&labels, |_| true).await?;
-            own(namespace, owner, set.as_ref(), &mut claims).await?;
+async fn remove_finalizers_if_terminating(namespace: &Namespace) -> Result<(), Error> {
+    if namespace.is_terminating().await? {
+        for owner in namespace.list::<QuorateCluster>("", |_| true).await? {
+            remove_finalizer(namespace, &owner).await?;
         }
     }
-    set_finalizer(namespace, owner, false).await
+    Ok(())
 }
 
 fn deletes(owner: &QuorateCluster) -> bool {
     owner.spec.storage.on_delete == OnDelete::Delete
 }
 
-/// Gives the cluster the claims of the pods that it has requested, and its Secrets. The CA lives as long as the data, because
-/// clients elsewhere have copies of it.
-async fn own(
-    namespace: &Namespace,
-    owner: &QuorateCluster,
-    set: Option<&StatefulSet>,
-    claims: &mut [PersistentVolumeClaim],
-) -> Result<(), Error> {
-    let name = owner.name_any();
-    let peak = apply::peak_replicas(owner, set);
+/// How many pods the cluster has requested. `None` if it never had the volumes, or has left its StatefulSet behind.
+fn used_claims(owner: &QuorateCluster, set: Option<&StatefulSet>) -> Option<u32> {
+    let uid = owner.metadata.uid.as_deref()?;
+    if let Some(set) = set {
+        return (resources::owner(set) == Some(uid)).then(|| apply::peak_replicas(owner, Some(set)));
+    }
+    // An export of the cluster brings the annotation along.
+    let (noted_uid, number) = owner.annotations().get(names::USED_CLAIMS)?.split_once('/')?;
+    number.parse().ok().filter(|_| noted_uid == uid)
+}
+
+/// Gives the cluster the claims and its Secrets. The CA lives as long as the data, because clients elsewhere have copies of it.
+async fn own(namespace: &Namespace, owner: &QuorateCluster, claims: &mut [PersistentVolumeClaim]) -> Result<(), Error> {
     for claim in claims {
-        if layout::ordinal("data-", &name, &claim.name_any()).is_some_and(|ordinal| ordinal.0 < peak) {
-            add_owner(namespace, owner, claim).await?;
-        }
+        add_owner(namespace, owner, claim).await?;
     }
     if owner.spec.tls.mode == TlsMode::Operator {
+        let name = owner.name_any();
         let mut found = secrets::read(namespace, &secrets::own_names(&name)).await?;
         for secret in found.values_mut().filter(|secret| secrets::is_generated(secret, &name)) {
             add_owner(namespace, owner, secret).await?;
@@ -139,20 +174,36 @@ fn has_finalizer(owner: &QuorateCluster, name: &str) -> bool {
     owner.finalizers().iter().any(|found| found == name)
 }
 
-/// Fails if the specification has changed since it was read.
-async fn set_finalizer(namespace: &Namespace, owner: &QuorateCluster, is_wanted: bool) -> Result<(), Error> {
-    if has_finalizer(owner, FINALIZER) == is_wanted {
+/// Also notes the number of used claims, because a deletion in the foreground takes the StatefulSet first.
+async fn set_finalizer(namespace: &Namespace, owner: &QuorateCluster, used: Option<u32>) -> Result<(), Error> {
+    let note = used.map(|used| format!("{}/{used}", owner.uid().unwrap_or_default()));
+    if has_finalizer(owner, FINALIZER) && owner.annotations().get(names::USED_CLAIMS) == note.as_ref() {
         return Ok(());
     }
-    let others = owner
-        .finalizers()
-        .iter()
-        .map(String::as_str)
-        .filter(|found| *found != FINALIZER);
-    let finalizers = Vec::from_iter(others.chain(is_wanted.then_some(FINALIZER)));
-    let patch = json!({ "metadata": { "resourceVersion": owner.resource_version(), "finalizers": finalizers } });
+    change(namespace, owner, Some(FINALIZER), note).await
+}
+
+async fn remove_finalizer(namespace: &Namespace, owner: &QuorateCluster) -> Result<(), Error> {
+    if !has_finalizer(owner, FINALIZER) {
+        return Ok(());
+    }
+    change(namespace, owner, None, None).await
+}
+
+/// Fails if the specification has changed since it was read.
+async fn change(
+    namespace: &Namespace,
+    owner: &QuorateCluster,
+    finalizer: Option<&str>,
+    note: Option<String>,
+) -> Result<(), Error> {
+    let all = owner.finalizers().iter().map(String::as_str);
+    let finalizers = Vec::from_iter(all.filter(|found| *found != FINALIZER).chain(finalizer));
+    let metadata = json!({
+        "resourceVersion": owner.resource_version(), "finalizers": finalizers, "annotations": { names::USED_CLAIMS: note },
+    });
     namespace
-        .merge::<QuorateCluster>(&owner.name_any(), &patch)
+        .merge::<QuorateCluster>(&owner.name_any(), &json!({ "metadata": metadata }))
         .await
         .map(drop)
 }

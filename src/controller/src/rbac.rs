@@ -42,10 +42,16 @@ const CLUSTERS: &[Rule] = &[
         "what became of them",
     ),
     rule(
+        "",
+        "namespaces",
+        &["get"],
+        "a namespace that is being deleted must not wait for a finalizer",
+    ),
+    rule(
         "apps",
         "statefulsets",
         &["create", "delete", "get", "list", "patch", "watch"],
-        "the members, also those of the chart; deleted only to change the template of the claims",
+        "the members, also those of the chart; deleted only with their cluster, or to change the template of the claims",
     ),
     rule(
         "",

@@ -19,7 +19,7 @@
 mod certificates;
 mod error;
 mod load;
-mod retention;
+pub(crate) mod retention;
 mod rotation;
 mod round;
 mod spread;

@@ -17,6 +17,7 @@ const CLIENT_SIDE_APPLY: &str = "kubectl-client-side-apply";
 
 pub async fn maintain(namespace: &Namespace, set: StatefulSet) -> Result<StatefulSet, Error> {
     let set = keep_members(namespace, set).await?;
+    let set = take_over_rollouts(namespace, set).await?;
     // While the controller has raised the number for a quorum, its ownership tells that the user has not changed it
     // since.
     let is_raised = set.annotations().contains_key(names::WANTED_REPLICAS) && controller_owns(&set, "f:replicas");
@@ -26,6 +27,26 @@ pub async fn maintain(namespace: &Namespace, set: StatefulSet) -> Result<Statefu
         &["f:replicas", "f:updateStrategy"]
     };
     leave_to_helm(namespace, set, fields).await
+}
+
+/// Where a rolling update has `maxUnavailable`, as from Kubernetes 1.37 on, it replaces all unready pods at once. No member is
+/// ready without a quorum, so one fault during a stuck upgrade would give all of them the bad template.
+async fn take_over_rollouts(namespace: &Namespace, set: StatefulSet) -> Result<StatefulSet, Error> {
+    let (Some(spec), Some(status)) = (&set.spec, &set.status) else {
+        return Ok(set);
+    };
+    let strategy = spec.update_strategy.as_ref();
+    let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
+    // With a partition, the user leads the update.
+    let can_spread =
+        rolling.is_some_and(|rolling| rolling.max_unavailable.is_some() && rolling.partition.unwrap_or(0) == 0);
+    // With `OnDelete`, `helm install --wait` would return before the pods are ready.
+    let is_installed = status.ready_replicas >= spec.replicas || status.current_revision != status.update_revision;
+    if !(can_spread && is_installed && set.annotations().contains_key(names::AUTO_STRATEGY)) {
+        return Ok(set);
+    }
+    let strategy = json!({ "type": "OnDelete", "rollingUpdate": null });
+    change(namespace, &set, json!({ "spec": { "updateStrategy": strategy } })).await
 }
 
 async fn keep_members(namespace: &Namespace, set: StatefulSet) -> Result<StatefulSet, Error> {

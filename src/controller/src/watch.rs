@@ -24,8 +24,9 @@ use tracing::warn;
 
 use crate::claim_protection::protect_leftovers;
 use crate::crd::{QuorateBackup, QuorateCluster, QuorateRecovery, QuorateRestore, QuorateUser};
-use crate::kubernetes::Object;
+use crate::kubernetes::{Namespace, Object};
 use crate::objects::names;
+use crate::pvc_cleanup::yield_to_namespace_deletion;
 use crate::reconcile::{Context, Reconciler};
 use crate::tasks::{self, backup::Backup, user::User};
 
@@ -52,6 +53,12 @@ pub async fn run(context: Arc<Context>, namespaces: &[String], stop: impl Future
     let mut sweeps = JoinSet::new();
     for scope in scopes {
         sweeps.spawn(protect_leftovers(context.client.clone(), scope.map(str::to_owned)));
+        if let Some(name) = scope {
+            sweeps.spawn(yield_to_namespace_deletion(Namespace::new(
+                context.client.clone(),
+                name,
+            )));
+        }
         let context = &context;
         let members = format!("{}={}", names::NAME_LABEL, names::APP);
         changes.extend([

@@ -126,7 +126,7 @@ const STEPS: &[Step] = &[
     step("partition", "a member that is cut off gets no clients", false, upkeep::partition),
     step("many", "the controller's memory with 100 clusters", false, upkeep::many),
     step("restore", "all volumes are lost, and a snapshot is restored by hand", false, recovery::restore),
-    step("limited", "a controller that can't see nodes replaces a crashing pod", false, custom_resource::limited),
+    step("limited", "a controller that can't see nodes replaces a crashing pod, and blocks no namespace", false, custom_resource::limited),
     step("previous", "controller and chart of the previous release are upgraded without a failed request", false, previous::chart),
     step("previous-object", "so is a QuorateCluster with a user and a backup", false, previous::object),
     step("previous-tasks", "the controller is upgraded during a restore and a recovery", false, interruptions::previous_tasks),

@@ -67,6 +67,10 @@ pub const CLASS_CHANGED: &str = "quorate.io/class-changed";
 pub const STORAGE_DIGEST: &str = "quorate.io/storage-digest";
 /// On a `QuorateCluster`: its StatefulSet as JSON, while the controller creates that again.
 pub const SAVED_SET: &str = "quorate.io/saved-statefulset";
+/// On a `QuorateCluster` whose claims go with it: its uid and its [`PEAK_REPLICAS`], as `UID/NUMBER`.
+pub const USED_CLAIMS: &str = "quorate.io/used-claims";
+/// On the StatefulSet of the chart: `true` if the values leave the update strategy open.
+pub const AUTO_STRATEGY: &str = "quorate.io/auto-update-strategy";
 /// On a claim: the history from which the controller removes its member.
 pub const LEAVES: &str = "quorate.io/leaves";
 /// On a claim: `true` asks for a new volume for its member.

@@ -1,5 +1,5 @@
 //! Reads the objects of a cluster, and creates or changes those that the controller is responsible for. All checks come
-//! before the first write, except for one that only keeps data.
+//! before the first write, except for those that carry out `storage.onDelete`.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{OBJECTS_AGE_MAX, Objects, REQUEUE_STALLED, Reconciler, RoundError};
 use crate::conditions::DEGRADED;
-use crate::crd::{OnDelete, QuorateCluster};
+use crate::crd::QuorateCluster;
 use crate::execute::tasks::report_waiting;
 use crate::facts::REPLICAS_MAX;
 use crate::layout::Layout;
@@ -25,7 +25,7 @@ pub(super) enum Loaded {
     Nothing,
     /// It is being deleted, or waits for that.
     Deleting,
-    /// The controller has deleted an object, so that it is created again.
+    /// The controller has deleted an object, and goes on in the next round.
     Changed,
     Cluster(Box<Objects>),
 }
@@ -48,8 +48,10 @@ impl Reconciler {
         if owner.is_none() && !set.as_ref().is_some_and(is_cluster) {
             report_waiting(&self.namespace, &tasks, &Progress::no_cluster(&self.name)).await?;
         }
-        if let Some(owner) = &owner {
-            self.settle_volumes(owner).await?;
+        if let Some(owner) = &owner
+            && !self.settle_volumes(owner, set.as_ref()).await?
+        {
+            return Ok(Loaded::Changed);
         }
         let set = match (&owner, set) {
             (Some(owner), _) if owner.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
@@ -81,7 +83,6 @@ impl Reconciler {
                     Err(RoundError::Stalled { reason, message }) => self.obstacle = Some((reason, message)),
                     Err(error) => return Err(error),
                 }
-                pvc_cleanup::prepare(&self.namespace, owner, &mut resources, self.context.can_read_nodes).await?;
                 ownership::adopt_budget(&self.namespace, &mut resources).await?;
             } else if let Some(budget) = resources
                 .budget
@@ -111,15 +112,19 @@ impl Reconciler {
     }
 
     /// Comes first, also in a paused cluster, because the user may delete a cluster that the checks have stalled.
-    async fn settle_volumes(&mut self, owner: &QuorateCluster) -> Result<(), RoundError> {
+    /// Returns false if the round has to end here.
+    async fn settle_volumes(&mut self, owner: &QuorateCluster, set: Option<&StatefulSet>) -> Result<bool, RoundError> {
         let version = Some((owner.uid(), owner.metadata.generation));
-        // Without a finalizer, only their owner lets the volumes go.
-        let needs_owner = owner.spec.storage.on_delete == OnDelete::Delete && !self.context.can_read_nodes;
-        if self.kept != version && !needs_owner {
+        if self.kept != version {
             pvc_cleanup::keep(&self.namespace, owner).await?;
             self.kept = version;
         }
-        Ok(pvc_cleanup::finalize(&self.namespace, owner, self.context.can_read_nodes).await?)
+        if owner.metadata.deletion_timestamp.is_some() {
+            let volumes = self.context.can_read_nodes.then_some(&self.context.client);
+            return Ok(pvc_cleanup::finalize(&self.namespace, owner, volumes).await?);
+        }
+        pvc_cleanup::prepare(&self.namespace, owner, set).await?;
+        Ok(true)
     }
 
     async fn maintain_object(

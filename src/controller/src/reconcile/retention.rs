@@ -5,8 +5,8 @@
 //!                                       └► claim gone, and all members of that history are steady ─► Delete
 //! ```
 //!
-//! So the volumes that a recovery gives up stay, and so do those of a cluster that no longer serves. A volume whose policy
-//! was `Retain` from the start belongs to the user.
+//! So the volumes that a recovery gives up stay, and so do those of a cluster that no longer serves, until a cluster with
+//! `onDelete: Delete` is deleted. A volume whose policy was `Retain` from the start belongs to the user.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,7 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tracing::info;
 
+use crate::crd::QuorateCluster;
 use crate::facts::World;
 use crate::kubernetes::{Error, with_timeout};
 use crate::objects::names;
@@ -41,18 +42,8 @@ impl Retention {
     ) -> Result<(), Error> {
         let api = Api::<PersistentVolume>::all(client.clone());
         let namespace = resources.set.namespace().unwrap_or_default();
-        let selector = format!(
-            "{}={namespace},{}={}",
-            names::VOLUME_NAMESPACE,
-            names::VOLUME_CLUSTER,
-            world.name
-        );
         // After the claims, so a claim that goes in between still counts.
-        let retained = with_timeout(
-            "list PersistentVolumes",
-            api.list(&ListParams::default().labels(&selector)),
-        )
-        .await?;
+        let retained = list_retained(&api, &namespace, &world.name).await?;
         let history = world.history.as_ref().map(|history| &*history.0);
         let with_data = plan::members_with_data(world);
         let history_of = |claim| {
@@ -67,7 +58,6 @@ impl Retention {
         for volume in &retained {
             let noted = volume.annotations().get(names::HISTORY).map(String::as_str);
             match resources.claims.iter().find(|claim| is_bound_to(volume, claim)) {
-                Some(_) if !keeps => release(&api, volume).await?,
                 // Somebody has released all volumes of the cluster, and has meant those that it has left.
                 Some(_) if policy(volume) == Some("Delete") => {
                     change(
@@ -102,7 +92,11 @@ impl Retention {
             }
         }
 
-        for claim in resources.claims.iter().filter(|_| keeps) {
+        for claim in &resources.claims {
+            // Without a history, `release_all` could not tell whose volume it is once the claim is gone.
+            if !keeps && history_of(claim).is_none() {
+                continue;
+            }
             let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref());
             let is_new = |name: &&String| {
                 !name.is_empty()
@@ -127,6 +121,40 @@ impl Retention {
         }
         Ok(())
     }
+}
+
+/// Releases the volumes of a deleted cluster: those of `claims`, and those in which it has had a member. The volumes that an
+/// earlier cluster of this name has left stay.
+pub(crate) async fn release_all(
+    client: &Client,
+    owner: &QuorateCluster,
+    claims: &[PersistentVolumeClaim],
+) -> Result<(), Error> {
+    let api = Api::<PersistentVolume>::all(client.clone());
+    // A history begins with the uid of its cluster.
+    let own = format!("{}/", owner.uid().unwrap_or_default());
+    for volume in list_retained(&api, &owner.namespace().unwrap_or_default(), &owner.name_any()).await? {
+        let history = volume.annotations().get(names::HISTORY);
+        let had_member = history.is_some_and(|history| history.starts_with(&own));
+        if had_member || claims.iter().any(|claim| is_bound_to(&volume, claim)) {
+            release(&api, &volume).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn list_retained(
+    api: &Api<PersistentVolume>,
+    namespace: &str,
+    cluster: &str,
+) -> Result<Vec<PersistentVolume>, Error> {
+    let selector = format!(
+        "{}={namespace},{}={cluster}",
+        names::VOLUME_NAMESPACE,
+        names::VOLUME_CLUSTER
+    );
+    let params = ListParams::default().labels(&selector);
+    Ok(with_timeout("list PersistentVolumes", api.list(&params)).await?.items)
 }
 
 fn policy(volume: &PersistentVolume) -> Option<&str> {

@@ -54,6 +54,21 @@ fn controller(api: &FakeApi, pods: &FakePods, name: &'static str) -> Running {
 }
 
 fn controller_with(api: &FakeApi, pods: &FakePods, name: &'static str, registry: Arc<Registry>) -> Running {
+    controller_in(api, pods, name, registry, Vec::new())
+}
+
+/// As with `watchNamespaces`.
+fn limited_controller(api: &FakeApi, pods: &FakePods, name: &'static str) -> Running {
+    controller_in(api, pods, name, Arc::new(Registry::new()), vec!["prod".to_owned()])
+}
+
+fn controller_in(
+    api: &FakeApi,
+    pods: &FakePods,
+    name: &'static str,
+    registry: Arc<Registry>,
+    namespaces: Vec<String>,
+) -> Running {
     let client = api.client(name);
     let metrics = Metrics::new(&registry).unwrap();
     let health = Arc::new(Health::new(registry));
@@ -68,10 +83,12 @@ fn controller_with(api: &FakeApi, pods: &FakePods, name: &'static str, registry:
         },
         metrics,
         until: election.until(),
-        can_read_nodes: true,
+        can_read_nodes: namespaces.is_empty(),
         client,
     });
-    Running(tokio::spawn(async move { lead(&mut election, &context, &[]).await }))
+    Running(tokio::spawn(
+        async move { lead(&mut election, &context, &namespaces).await },
+    ))
 }
 
 struct Fixture {

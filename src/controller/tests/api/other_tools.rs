@@ -32,6 +32,37 @@ async fn claims_are_protected_also_if_their_cluster_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_later_claims_of_a_cluster_need_no_controller_for_their_protection() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    let set = fixture.api.get("statefulsets", "kv").unwrap();
+    assert_eq!(sync_options(&set["spec"]["volumeClaimTemplates"][0]), NO_PRUNING);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_controller_takes_over_rolling_updates_that_could_spread() {
+    for (is_open, rolling, expected) in [
+        (true, json!({ "partition": 0, "maxUnavailable": 1 }), "OnDelete"),
+        (false, json!({ "partition": 0, "maxUnavailable": 1 }), "RollingUpdate"),
+        (true, json!({ "partition": 2, "maxUnavailable": 1 }), "RollingUpdate"),
+        (true, json!({ "partition": 0 }), "RollingUpdate"),
+    ] {
+        let fixture = Fixture::new();
+        fixture.install(3);
+        fixture.api.edit("statefulsets", "kv", "argocd-controller", |set| {
+            set["spec"]["updateStrategy"] = json!({ "type": "RollingUpdate", "rollingUpdate": rolling });
+            if is_open {
+                set["metadata"]["annotations"]["quorate.io/auto-update-strategy"] = "true".into();
+            }
+        });
+        let _controller = controller(&fixture.api, &fixture.pods, "a");
+        pass(30).await;
+        let strategy = fixture.api.get("statefulsets", "kv").unwrap()["spec"]["updateStrategy"].take();
+        assert_eq!(strategy["type"], expected, "{rolling}");
+        assert_eq!(strategy["rollingUpdate"].is_null(), expected == "OnDelete");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cluster_takes_over_the_ca_of_an_uninstalled_release() {
     let fixture = Fixture::new();
     fixture.install(3);

@@ -80,11 +80,21 @@ async fn a_bound_volume_is_retained_again_and_a_refusal_stops_no_other_work() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn volumes_that_are_to_go_with_their_cluster_keep_their_policy() {
-    let (fixture, _controller) = with_volumes(1, json!({})).await;
-    fixture.create_cluster(json!({ "replicas": 1, "storage": { "onDelete": "Delete" } }));
+async fn volumes_that_are_to_go_with_their_cluster_are_retained_until_then() {
+    let (fixture, _controller) = with_volumes(3, json!({ "onDelete": "Delete" })).await;
+    let mut earlier = fixture.api.get(VOLUMES, "pv-0").unwrap();
+    earlier["metadata"]["name"] = "pv-9".into();
+    earlier["metadata"]["annotations"]["quorate.io/history"] = "earlier/c1/a1".into();
+    earlier["spec"]["claimRef"]["uid"] = "earlier".into();
+    fixture.api.put("", VOLUMES, "kube", earlier);
+    delete_claim(&fixture, 1);
+    delete_claim(&fixture, 2);
+    pass(120).await;
+    let policies = || [0, 1, 2, 9].map(|ordinal| policy(&fixture, ordinal));
+    assert_eq!(policies(), ["Retain"; 4]);
+    fixture.api.request_deletion("quorateclusters", "kv");
     pass(10).await;
-    assert_eq!(policy(&fixture, 0), "Delete");
+    assert_eq!(policies(), ["Delete", "Delete", "Delete", "Retain"]);
 }
 
 #[tokio::test(start_paused = true)]

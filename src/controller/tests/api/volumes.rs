@@ -200,8 +200,11 @@ async fn a_return_to_keep_holds_also_in_a_cluster_that_is_paused_or_stalled() {
 
 #[tokio::test(start_paused = true)]
 async fn the_policy_at_the_deletion_counts_although_the_controller_was_down() {
-    for (policy, orphans, left) in [("Keep", false, 3), ("Delete", false, 0), ("Delete", true, 3)] {
-        let (fixture, running) = Fixture::serving(3).await;
+    let cases = [("Keep", false, 3), ("Delete", false, 0), ("Delete", true, 3)];
+    let starts = [controller, limited_controller];
+    for ((policy, orphans, left), start) in cases.into_iter().flat_map(|case| starts.map(|start| (case, start))) {
+        let fixture = Fixture::new();
+        let running = start(&fixture.api, &fixture.pods, "a");
         fixture.create_cluster(json!({ "storage": { "onDelete": "Delete" } }));
         pass(60).await;
         drop(running);
@@ -214,10 +217,70 @@ async fn the_policy_at_the_deletion_counts_although_the_controller_was_down() {
             });
         }
         fixture.api.request_deletion("quorateclusters", "kv");
-        let _controller = controller(&fixture.api, &fixture.pods, "b");
+        let _controller = start(&fixture.api, &fixture.pods, "b");
         pass(120).await;
         assert!(fixture.api.get("quorateclusters", "kv").is_none(), "{policy}");
         assert_eq!(fixture.api.all(CLAIMS).len(), left, "{policy}");
         assert_eq!(fixture.api.get("secrets", "kv-ca").is_some(), left > 0, "{policy}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn delete_leaves_no_claim_behind() {
+    for (change, is_foreground) in [
+        (json!({ "paused": true }), false),
+        (json!({ "replicas": 1000 }), false),
+        (json!({ "replicas": 0 }), true),
+    ] {
+        let (fixture, running) = Fixture::serving(3).await;
+        let mut spec = change.clone();
+        spec["storage"] = json!({ "onDelete": "Delete" });
+        fixture.create_cluster(spec);
+        pass(60).await;
+        drop(running);
+        fixture.api.edit(CLAIMS, "data-kv-1", "kubectl", |claim| {
+            claim["metadata"]["labels"] = json!({});
+        });
+        fixture.api.request_deletion("quorateclusters", "kv");
+        if is_foreground {
+            fixture.api.remove("statefulsets", "kv");
+        }
+        let _controller = controller(&fixture.api, &fixture.pods, "b");
+        pass(120).await;
+        assert!(fixture.api.get("quorateclusters", "kv").is_none(), "{change}");
+        assert_eq!(fixture.api.all(CLAIMS).len(), 0, "{change}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_never_had_the_volumes_deletes_none() {
+    let fixture = Fixture::new();
+    put_claim(&fixture, "data-kv-0", json!({}));
+    fixture.create_cluster(json!({ "paused": true, "storage": { "onDelete": "Delete" } }));
+    fixture.api.edit("quorateclusters", "kv", "kubectl", |cluster| {
+        cluster["metadata"]["annotations"] = json!({ names::USED_CLAIMS: "exported/3" });
+    });
+    let _controller = controller(&fixture.api, &fixture.pods, "a");
+    pass(10).await;
+    fixture.api.request_deletion("quorateclusters", "kv");
+    pass(10).await;
+    assert!(fixture.api.get("quorateclusters", "kv").is_none());
+    assert_eq!(fixture.api.all(CLAIMS).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_finalizer_goes_before_a_deleted_namespace_takes_the_role_along() {
+    let fixture = Fixture::new();
+    let _controller = limited_controller(&fixture.api, &fixture.pods, "a");
+    fixture.create_cluster(json!({ "storage": { "onDelete": "Delete" } }));
+    pass(60).await;
+    let finalizers = || fixture.api.get("quorateclusters", "kv").unwrap()["metadata"]["finalizers"].take();
+    assert_eq!(finalizers(), json!(["quorate.io/volumes"]));
+    let meta = json!({ "name": "prod", "deletionTimestamp": "2026-12-23T00:00:00Z" });
+    fixture.api.put("", "namespaces", "kube", json!({ "metadata": meta }));
+    pass(3).await;
+    for _ in 0..10 {
+        assert_eq!(finalizers(), json!([]));
+        pass(1).await;
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::controller::{self, Replaced};
-use crate::kubectl::wait_for;
+use crate::kubectl::{kubectl, wait_for};
 use crate::release::{NAME, Release, TIMEOUT, finish};
 use crate::settings::Settings;
 
@@ -69,5 +69,16 @@ pub fn limited(settings: &Settings) -> String {
     let back = release.wait_members(3, TIMEOUT);
     let events = release.kubectl(&["get", "events"]);
     assert!(!events.contains("which is not ready"), "{events}");
+
+    // The finalizer must go before the controller's Role does.
+    release.apply(&json!({"storage": {"onDelete": "Delete"}}));
+    wait_for("the finalizer", TIMEOUT, || {
+        let metadata = release.get(&["quoratecluster", NAME])?["metadata"].take();
+        let is_set = metadata["finalizers"][0] == "quorate.io/volumes";
+        is_set.then_some(()).ok_or_else(|| metadata.to_string())
+    });
+    kubectl(&["delete", "namespace", "limited", "--timeout=180s"]);
+    // The release deletes it again.
+    kubectl(&["create", "namespace", "limited"]);
     format!("back {:.1} s after the flag was corrected", back.as_secs_f32())
 }
