@@ -25,7 +25,7 @@ fn the_node_understands_the_command_line_of_the_chart() {
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 
     let jobs = Vec::from_iter(all.iter().filter(|object| object.kind().ends_with("Job")));
-    assert_eq!(jobs.len(), 4);
+    assert_eq!(jobs.len(), 3);
     for job in jobs {
         let args = job.arguments();
         let done = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")))
@@ -60,20 +60,6 @@ fn each_source_of_certificates_has_its_own_objects() {
         let mounted = members.text("/spec/template/spec/volumes/1/secret/secretName");
         assert_eq!(mounted == "b", source == "secrets", "{source}: {mounted}");
     }
-}
-
-#[test]
-fn claims_that_are_created_between_two_syncs_are_protected_from_pruning() {
-    let Some(all) = QUORATE.rendered(&[]) else { return };
-    let arguments = only(&all, "CronJob/kv-volumes").arguments();
-    assert!(
-        arguments.contains(&"--keep-claim=data-kv-4".to_owned()),
-        "{arguments:?}"
-    );
-
-    let annotated = r#"storage.annotations={"argocd.argoproj.io/sync-options":"Prune=false,Delete=false"}"#;
-    let all = QUORATE.rendered(&[annotated]).unwrap();
-    assert_eq!(only(&all, "CronJob").name(), "kv-renew");
 }
 
 /// A majority of the members stays, and one or two members don't hold up the drain of a node.

@@ -125,7 +125,7 @@ pub fn only<'a>(objects: &'a [Object], wanted: &str) -> &'a Object {
     }
 }
 
-/// Leaves out the Jobs for the claims, which each rendering without a cluster has.
+/// Leaves out the Job for the claims, which each rendering without a cluster has.
 pub fn without_volumes_job(mut objects: Vec<Object>) -> Vec<Object> {
     objects.retain(|object| !object.name().starts_with("kv-volumes"));
     objects

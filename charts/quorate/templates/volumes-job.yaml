@@ -1,7 +1,7 @@
 {{- /*
 Argo CD would prune the claims once their StatefulSet is gone, and the claim template of an existing StatefulSet can't change.
 So a Job annotates the claims wherever the chart is rendered as Argo CD does it: without a cluster. It is no hook, because with
-a hook of its own Argo CD ignores those of Helm. A CronJob annotates the claims that are created between two syncs.
+a hook of its own Argo CD ignores those of Helm.
 */}}
 {{- $isOffline := empty (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
 {{- if and $isOffline (gt (int .Values.replicaCount) 0) }}
@@ -51,25 +51,6 @@ metadata:
     argocd.argoproj.io/sync-options: Force=true,Replace=true
     kustomize.toolkit.fluxcd.io/force: enabled
 spec: {{- $spec | nindent 2 }}
-{{- if not (hasKey .Values.storage.annotations "argocd.argoproj.io/sync-options") }}
----
-apiVersion: batch/v1
-kind: CronJob
-metadata:
-  name: {{ trunc 52 $account }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels: {{- include "quorate.labels" . | nindent 4 }}
-spec:
-  schedule: "*/5 * * * *"
-  concurrencyPolicy: Forbid
-  successfulJobsHistoryLimit: 1
-  failedJobsHistoryLimit: 1
-  jobTemplate:
-    spec:
-      # A sidecar of a service mesh may never end, and would block the next run.
-      activeDeadlineSeconds: 240
-      {{- $spec | nindent 6 }}
-{{- end }}
 {{- end }}
 
 {{- /* (list $ ACCOUNT CLAIMS) */}}

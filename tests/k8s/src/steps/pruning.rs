@@ -62,10 +62,6 @@ pub fn argo(settings: &Settings) -> String {
         ]
         .concat(),
     );
-    // As if the claim had been created after the sync.
-    release.kubectl(&["annotate", "pvc", "data-kv-0", "argocd.argoproj.io/sync-options-"]);
-    release.kubectl(&["create", "job", "late", "--from=cronjob/kv-volumes"]);
-    release.kubectl(&["wait", "job/late", "--for=condition=Complete", "--timeout=90s"]);
     prune_all(&release);
     controller::start();
 
