@@ -9,7 +9,7 @@
 //! for deletes, compactions and the log. A copy of the file may borrow most of it, and ends as soon as one of these needs space.
 //!
 //! Neither the log nor the reserve can use the file's free pages. So near a full volume, the store *trims* its file: it punches
-//! holes for them. That needs no room, unlike a copy, but leaves the gaps within pages.
+//! holes for them. If that is not enough, it *repacks* the pages with gaps, and trims again. Unlike a copy, both need little room.
 
 const MIB: u64 = 1 << 20;
 

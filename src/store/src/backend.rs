@@ -34,6 +34,7 @@ mod observer;
 mod options;
 mod pending;
 mod queue;
+mod repack;
 mod scrub;
 mod shared;
 mod size;
@@ -60,7 +61,7 @@ use quorate_room::volume::Volume;
 pub use self::applied_batches::AppliedBatches;
 pub(crate) use self::change::REMOVAL_BYTES_MAX;
 pub use self::change::{Applied, Change, Encode, Record, Row, RowId, SystemTable, SystemWrite};
-use self::committer::Committer;
+use self::committer::{Committer, Gaps};
 #[cfg(any(test, feature = "testing"))]
 pub use self::corrupt_value::corrupt_value;
 pub use self::damage::Damage;
@@ -245,6 +246,7 @@ impl Backend {
             replaced: Vec::new(),
             was_slow: false,
             exhausted: None,
+            gaps: Gaps::default(),
         };
         committer.publish()?;
         let worker = if stepped {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use redb::Database;
 
+pub(super) use self::space::Gaps;
 use super::change::{Cost, REMOVAL_BYTES_MAX};
 use super::database::{self, CommitMetadata};
 use super::defragment::{DefragmentCopy, Handover};
@@ -33,6 +34,7 @@ pub(super) struct Committer {
     /// See [`SLOW_COMMIT`].
     pub was_slow: bool,
     pub exhausted: Option<space::Exhausted>,
+    pub gaps: Gaps,
 }
 
 enum Work {
@@ -123,7 +125,8 @@ impl Committer {
     fn next(&self) -> Work {
         let mut control = self.shared.control.lock();
         let wants_space = control.role == Role::Current && self.wants_space();
-        let space_due = wants_space.then(|| Instant::now() + SPACE_RETRY);
+        let pause = if self.gaps.goes_on { Duration::ZERO } else { SPACE_RETRY };
+        let space_due = wants_space.then(|| Instant::now() + pause);
         loop {
             let due = self.commit_due(&control);
             let now = Instant::now();
@@ -212,6 +215,9 @@ impl Committer {
         let started = Stopwatch::start(self.shared.on_work.as_ref());
         database::raise_format(&self.shared.disk.load_full(), &mut self.metadata)?;
         let metadata = database::commit(&self.db, self.metadata, &mut self.cutter, &batch)?;
+        let total = |part: fn(&Cost) -> usize| batch.iter().map(|change| part(&change.cost)).sum::<usize>();
+        let freed = self.metadata.size.in_use.saturating_sub(metadata.size.in_use);
+        self.gaps.count_changes(freed + total(|cost| cost.added) as u64);
         self.metadata = metadata;
         let chunks = batch.iter().filter_map(|change| change.rows.as_deref());
         self.shared.digests.add(chunks.flat_map(|chunk| &chunk.rows));
@@ -221,7 +227,6 @@ impl Committer {
         self.publish()?;
         // Before the waiters are woken, so that after a flush only open Views keep rows in memory.
         self.shared.pending.prune();
-        let total = |part: fn(&Cost) -> usize| batch.iter().map(|change| part(&change.cost)).sum::<usize>();
         let bytes = total(|cost| cost.bytes);
         {
             let mut control = self.shared.control.lock();

@@ -199,7 +199,7 @@ impl WaitingDisk {
         &*self.disk
     }
 
-    fn reader(&self) -> Reader<'_> {
+    pub fn reader(&self) -> Reader<'_> {
         Reader {
             disk: self.disk(),
             skips_cache: false,

@@ -20,9 +20,7 @@ mod writer;
 use super::change::RowId;
 
 pub(super) use self::packing::{Packer, sealed_len};
-pub(super) use self::pieces::Cutter;
-#[cfg(any(test, feature = "testing"))]
-pub(super) use self::pieces::PIECES;
+pub(super) use self::pieces::{Cutter, PIECES, recut};
 pub(super) use self::reader::ValueTables;
 pub(super) use self::writer::{ValueWriter, remove_run};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::backend::disk::Disk;
-use quorate_store::backend::{Backend, Change, Options, RowId};
+use quorate_store::backend::{Backend, Change, Options, Row, RowId};
 use quorate_store::testing::{ALL_CASES, MemDisk, Replay, Rng};
 
 use crate::kit::backend_model::{State, Writer, open, options};
@@ -26,9 +26,45 @@ impl Filled {
     const ROWS: Range<i64> = 2..98;
 
     fn new() -> Self {
+        Self::with(
+            RESERVE,
+            Self::ROWS.map(|main| row(main, &Rng(main as u64).bytes(128 << 10))),
+        )
+    }
+
+    /// Removes half of 12 MiB of rows, so that nearly each page keeps a part of them. Every hundredth value is long.
+    fn with_gaps(key_len: usize, value_len: usize) -> Self {
+        let mut rng = Rng(1);
+        let rows = (0..(12 << 20) / (key_len + value_len) as u32).map(|sub| Row {
+            id: RowId { main: 2, sub },
+            key: rng.bytes(key_len).into(),
+            ..row(2, &rng.bytes(value_len * if sub % 100 == 0 { 20 } else { 1 }))
+        });
+        let mut file = Self::with(8 * RESERVE, rows);
+        let removed = file.state.rows.keys().filter(|id| id.sub % 2 == 1).copied().collect();
+        file.commit(Change {
+            removed,
+            ..Change::default()
+        });
+        file
+    }
+
+    /// Another program takes so much of the reserve that the volume stays short.
+    fn take_half_of_reserve(&mut self) {
+        self.disk.reserve(4 * RESERVE).unwrap();
+        self.fill_volume();
+    }
+
+    fn wait_for_repack(&self) {
+        wait_for("the gaps to close", || {
+            self.disk.allocated().unwrap() <= self.backend.sizes().in_use_bytes / 8 * 9
+        });
+    }
+
+    fn with(reserve_bytes: u64, rows: impl Iterator<Item = Row>) -> Self {
         let disk = MemDisk::default();
         let options = Options {
-            reserve_bytes: RESERVE,
+            reserve_bytes,
             ..options()
         };
         let mut filled = Self {
@@ -37,7 +73,6 @@ impl Filled {
             state: State::default(),
             index: 0,
         };
-        let rows = Self::ROWS.map(|main| row(main, &Rng(main as u64).bytes(128 << 10)));
         filled.commit(Change {
             rows: rows.collect(),
             ..Change::default()
@@ -152,4 +187,57 @@ fn reads_start_no_further_trims() {
     }
     assert!(file.disk.syncs() <= syncs + 8, "{} syncs", file.disk.syncs() - syncs);
     drop(reader);
+}
+
+#[test]
+fn a_full_volume_gets_the_gaps_within_pages_back() {
+    for (key_len, value_len) in [(10, 1500), (900, 10)] {
+        let mut file = Filled::with_gaps(key_len, value_len);
+        let in_use = file.backend.committed_bytes();
+        file.take_half_of_reserve();
+        file.wait_for_repack();
+        assert_eq!(file.backend.committed_bytes(), in_use);
+        file.state.compare(&file.backend.view().unwrap()).unwrap();
+        // A removal finds all of the new pieces, and counts them as it did the old ones.
+        file.disk.set_capacity(u64::MAX);
+        file.commit(Change {
+            removed: file.state.rows.keys().copied().collect(),
+            ..Change::default()
+        });
+        assert_eq!(file.backend.committed_bytes(), 0);
+    }
+}
+
+#[test]
+fn a_power_loss_during_a_repack_loses_nothing() {
+    let mut file = Filled::with_gaps(10, 2000);
+    let mut replay = Replay::new(file.disk.start_trace());
+    file.take_half_of_reserve();
+    file.wait_for_repack();
+    file.backend.close().unwrap();
+    let mut rng = Rng(1);
+    let trace = file.disk.trace();
+    for (cut, op) in trace.iter().enumerate() {
+        replay.step(op);
+        if cut % (trace.len() / 5) == 0 {
+            let survives = ALL_CASES[rng.below(ALL_CASES.len() as u64) as usize];
+            let (backend, _) = open(&MemDisk::with_image(replay.power_loss(survives, &mut rng))).unwrap();
+            let compared = file.state.compare(&backend.view().unwrap());
+            compared.unwrap_or_else(|error| panic!("cut after {cut} ({survives:?}): {error}"));
+        }
+    }
+}
+
+/// Its old pages would stay beside the new ones, until the reserve is used up.
+#[test]
+fn a_repack_waits_for_an_old_reader() {
+    let mut file = Filled::with_gaps(10, 2000);
+    let (before, reader) = (file.state.clone(), file.backend.view().unwrap());
+    file.take_half_of_reserve();
+    file.commit(Change::default());
+    let syncs = file.disk.syncs();
+    before.compare(&reader).unwrap();
+    assert!(file.disk.syncs() <= syncs + 8, "{} syncs", file.disk.syncs() - syncs);
+    drop(reader);
+    file.wait_for_repack();
 }

@@ -7,6 +7,7 @@ use super::Committer;
 use crate::backend::database;
 use crate::backend::disk::Trimmed;
 use crate::backend::error::{Context, Error};
+use crate::backend::repack::{GAPS_PART, Repack, Repacked};
 use crate::backend::shared::Role;
 
 /// redb frees the pages that a commit replaces two commits later.
@@ -18,6 +19,11 @@ const TRIM_BYTES_MIN: u64 = 4 << 20;
 /// Commits wait for a trim, so a large file gives back only this much at a time. It covers the reserve and the log.
 const TRIM_BYTES_MAX: u64 = 256 << 20;
 
+/// A slice of a repack takes at most this part of the spare space, because its old pages come back only after its commit.
+const SLICE_PART: u64 = 8;
+/// A smaller one would free less than its commit writes.
+const SLICE_BYTES_MIN: usize = 256 << 10;
+
 /// The state after a trim that has not found enough. Another one helps only after rows were removed, or a reader has ended.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::backend) struct Exhausted {
@@ -25,8 +31,26 @@ pub(in crate::backend) struct Exhausted {
     held_commits: usize,
 }
 
+/// The progress against the gaps within pages.
+#[derive(Debug, Default)]
+pub(in crate::backend) struct Gaps {
+    /// It rests while the volume has room.
+    pass: Option<Repack>,
+    /// What commits have added or freed since the last pass began. Without changes, another pass would find no new gaps.
+    changed_bytes: Option<u64>,
+    /// The last turn has taken a slice, so the next one is due.
+    pub(super) goes_on: bool,
+}
+
+impl Gaps {
+    pub(super) fn count_changes(&mut self, bytes: u64) {
+        self.changed_bytes = self.changed_bytes.map(|changed| changed + bytes);
+    }
+}
+
 impl Committer {
     pub(super) fn look_for_space(&mut self) -> Result<(), Error> {
+        self.gaps.goes_on = false;
         let (is_copying, is_current) = {
             let control = self.shared.control.lock();
             (control.touched.is_some(), control.role == Role::Current)
@@ -38,6 +62,9 @@ impl Committer {
         self.restore_reserve();
         if is_current && self.should_trim() {
             self.trim()?;
+        }
+        if is_current && self.exhausted.is_some() {
+            self.repack()?;
         }
         let lacks_room = self.shared.volume().room() < self.room_beyond_reserve();
         self.shared.lacks_room.store(lacks_room, Ordering::Relaxed);
@@ -94,6 +121,38 @@ impl Committer {
                 free_pages: self.shared.volume().free_pages(),
                 held_commits,
             });
+        }
+        Ok(())
+    }
+
+    /// Repacks one slice, if the volume is still short although a trim has taken all free pages.
+    fn repack(&mut self) -> Result<(), Error> {
+        let volume = self.shared.volume();
+        let affordable = (volume.spare() / SLICE_PART) as usize;
+        // The committer and the last commit count too. A reader of an older one would keep the old pages beside the new ones.
+        let has_old_reader = Arc::strong_count(&self.in_use) > 2;
+        let is_removing = self.shared.control.lock().removal_share > 0;
+        if !volume.should_trim() || affordable < SLICE_BYTES_MIN || has_old_reader || is_removing {
+            return Ok(());
+        }
+        let gaps = &mut self.gaps;
+        let gain_min = TRIM_BYTES_MIN.max(volume.file / GAPS_PART);
+        let has_changed = gaps.changed_bytes.is_none_or(|changed| changed >= gain_min);
+        if gaps.pass.is_none() && has_changed && volume.free_pages() >= gain_min {
+            gaps.pass = Some(Repack::default());
+            gaps.changed_bytes = Some(0);
+        }
+        let Some(pass) = &mut gaps.pass else { return Ok(()) };
+        gaps.goes_on = true;
+        let bytes = self.options.commit_bytes.clamp(SLICE_BYTES_MIN, affordable);
+        match pass.step(&self.db, &self.shared.disk.load_full(), bytes)? {
+            Repacked::Slice => {
+                self.publish()?;
+                self.shared.measure_volume();
+                self.trim()?;
+            }
+            Repacked::Nothing => {}
+            Repacked::All => gaps.pass = None,
         }
         Ok(())
     }

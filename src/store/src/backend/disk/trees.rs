@@ -32,6 +32,9 @@ const KEY_LEN: (usize, usize) = (42, 43);
 const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 
+/// A leaf that was filled in order has such a gap too.
+const GAP_BYTES_MIN: usize = 256;
+
 /// The tables whose rows can be lost one by one, because the index knows which must exist.
 const VALUE_TABLES: [&[u8]; 2] = [b"pieces", b"values"];
 
@@ -55,6 +58,9 @@ pub(in crate::backend) struct Walk {
     pub after: Option<Vec<u8>>,
     pub bytes_left: usize,
     pub corrupt: Vec<(Node, io::Error)>,
+    /// The size of the leaves that it has read, and the gaps in them.
+    pub leaf_bytes: usize,
+    pub gap_bytes: usize,
 }
 
 /// The caller must hold a read transaction from before [`Trees::read`], or redb may reuse the pages.
@@ -143,6 +149,10 @@ impl<'d> Trees<'d> {
             }
             read => read?,
         };
+        if bytes[0] == LEAF {
+            walk.leaf_bytes += node.len;
+            walk.gap_bytes += gap_bytes(&bytes, key_len).unwrap_or(0);
+        }
         for (child, last_key) in self.children(&bytes, key_len)? {
             if last_key
                 .zip(walk.after.as_deref())
@@ -265,6 +275,13 @@ impl<'d> Trees<'d> {
 /// Which slot of a header has the last commit. Each commit changes that.
 pub(super) fn commit_slot(header: &[u8]) -> usize {
     usize::from(header[FLAGS] & 1)
+}
+
+/// The unused bytes in the last page of a leaf's rows. Any further pages are holes.
+fn gap_bytes(leaf: &[u8], key_len: Option<usize>) -> Option<usize> {
+    let ends = count_of(leaf) * if key_len.is_some() { 1 } else { 2 };
+    let used = u32_at(leaf, 4 * ends)?;
+    Some(used.next_multiple_of(PAGE as usize) - used).filter(|gap| *gap >= GAP_BYTES_MIN)
 }
 
 /// The keys and values of a leaf whose values differ in length. `None` for any other bytes.

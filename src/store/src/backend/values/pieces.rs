@@ -13,7 +13,7 @@
 
 use std::cmp::Ordering;
 
-use redb::{TableDefinition, TypeName};
+use redb::{CursorError, CursorMut, Range, TableDefinition, TypeName};
 
 use crate::backend::change::RowId;
 use crate::backend::size::{LEAF_HEAD, PAGE, PIECE_HEAD};
@@ -89,15 +89,56 @@ impl redb::Key for PieceId {
     }
 }
 
-/// Tracks the room in the table's last leaf.
+type PieceCursor<'t> = CursorMut<'t, PieceId, &'static [u8]>;
+
+/// Joins the pieces of each value, and cuts them anew. The range may begin and end within a value.
+pub(in crate::backend) fn recut(
+    pieces: Range<'_, PieceId, &'static [u8]>,
+    to: &mut PieceCursor<'_>,
+) -> Result<(), redb::Error> {
+    let mut cutter = Cutter::default();
+    let mut joined = Vec::new();
+    let mut last: Option<PieceId> = None;
+    for piece in pieces {
+        let (id, bytes) = piece?;
+        let (id, bytes) = (id.value(), bytes.value());
+        let goes_on =
+            |last: &PieceId| last.row == id.row && last.bytes_after as usize == bytes.len() + id.bytes_after as usize;
+        if let Some(last) = last.replace(id).filter(|last| !goes_on(last)) {
+            cutter.insert(to, last, &joined)?;
+            joined.clear();
+        }
+        joined.extend_from_slice(bytes);
+    }
+    Ok(last.map_or(Ok(()), |last| cutter.insert(to, last, &joined))?)
+}
+
+/// Tracks the room in the leaf that is being filled.
 #[derive(Debug, Default)]
 pub(in crate::backend) struct Cutter {
     room: usize,
 }
 
 impl Cutter {
+    /// Inserts the bytes of a packed value, or a part of them. `last` is the key of their last piece.
+    pub(super) fn insert(
+        &mut self,
+        to: &mut PieceCursor<'_>,
+        last: PieceId,
+        mut left: &[u8],
+    ) -> Result<(), CursorError> {
+        while !left.is_empty() {
+            let piece;
+            (piece, left) = left.split_at(self.next_len(left.len()));
+            // No request, and so no value, reaches 4 GiB.
+            let bytes_after = last.bytes_after + left.len() as u32;
+            to.insert_before(PieceId { bytes_after, ..last }, piece)?;
+        }
+        Ok(())
+    }
+
     /// The length of the next piece of a value of which `left` bytes remain.
-    pub(super) fn next_len(&mut self, left: usize) -> usize {
+    fn next_len(&mut self, left: usize) -> usize {
         if self.room < PIECE_HEAD + left.min(PIECE_BYTES_MIN) {
             let pages = ((LEAF_HEAD + PIECE_HEAD + left) / PAGE).min(LEAF_PAGES_MAX);
             let leaf_pages = 1 << pages.max(1).ilog2();

@@ -44,19 +44,12 @@ impl<'t> ValueWriter<'t> {
         let mut packer = Packer::default();
         feed(&mut |row, form, value| {
             assert!(self.placement.is_in_pieces(row), "no reader would find {row:?}");
-            let (sealed_len, mut left) = match form {
+            let (sealed_len, packed) = match form {
                 Form::Sealed => (value.len(), packer.pack(value)),
                 Form::Packed => (packing::sealed_len(value).ok_or_else(|| malformed(row))?, value),
             };
-            size.add_pieces(sealed_len, left.len());
-            while !left.is_empty() {
-                let piece;
-                (piece, left) = left.split_at(cutter.next_len(left.len()));
-                // No request, and so no value, reaches 4 GiB.
-                let bytes_after = left.len() as u32;
-                end.insert_before(PieceId { row, bytes_after }, piece).during(doing)?;
-            }
-            Ok(())
+            size.add_pieces(sealed_len, packed.len());
+            cutter.insert(&mut end, PieceId::last(row), packed).during(doing)
         })?;
         end.close().during(doing)
     }
