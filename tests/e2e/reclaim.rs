@@ -10,18 +10,19 @@ use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::raw::{Raw, Windows, finish, frame};
 use quorate_kit::wait::{until, until_async};
-use quorate_kit::{Cluster, Config, Rpc, http, tools};
+use quorate_kit::{Cluster, Config, Node, Rpc, http, tools};
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
-    AlarmRequest, AlarmResponse, AlarmType, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RangeRequest,
-    RangeResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
+    DeleteRangeResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    WatchCreateRequest, WatchRequest, WatchResponse,
 };
 
 use crate::quoratectl;
 use crate::support::{
-    DELETE, KEEP_HISTORY, RANGE, TXN, WATCH, binary, get, metric, noise, prefix, put, put_at, start_with,
+    COMPACT, DELETE, KEEP_HISTORY, RANGE, TXN, WATCH, binary, get, metric, noise, prefix, put, put_at, start_with,
 };
 
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
@@ -274,6 +275,39 @@ async fn the_stalled_response_of_a_write_does_not_end_as_a_refusal() {
     assert_eq!(stall(TXN, write).await, h2::Reason::INTERNAL_ERROR);
 }
 
+/// The reader holds too little history to be ended for it, so the compaction never finishes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compaction_that_lags_does_not_hide_a_full_store() {
+    let own = start_with(|config| config.flag(SMALL_QUOTA));
+    let rpc = own.node.rpc();
+    for key in 0..20 {
+        put_at(&rpc, format!("big/{key}"), noise(100_000)).await;
+    }
+    let _stalled = leave_unread(&own.node, RANGE, prefix("big/")).await;
+    put_at(&rpc, "small", "1").await;
+    let compaction = CompactionRequest {
+        revision: put_at(&rpc, "small", "2").await,
+        physical: false,
+    };
+    rpc.unary::<CompactionResponse>(COMPACT, &compaction).await.unwrap();
+    fill(&rpc, 100_000).await;
+    assert_eq!(alarms(&rpc).await, 1);
+}
+
+/// Returns the response, and what keeps its connection open.
+async fn leave_unread(node: &Node, path: &str, request: impl Message) -> (h2::client::ResponseFuture, impl Sized) {
+    let windows = Windows {
+        stream: 20_000,
+        connection: 65_535,
+    };
+    let mut raw = Raw::connect(node.address(), windows).await.unwrap();
+    let (response, stream) = raw.start(path, frame(&request.encode_to_vec()), true).await.unwrap();
+    until("the read to begin", LIMIT, || {
+        (metric(node, "etcd_mvcc_db_open_read_transactions") > 0.0).then_some(())
+    });
+    (response, (raw, stream))
+}
+
 /// Leaves the response unread while other writes exceed the quota. Returns how the member has reset it.
 async fn stall(path: &str, request: impl Message) -> h2::Reason {
     let own = start_with(|config| config.flag(SMALL_QUOTA));
@@ -281,15 +315,7 @@ async fn stall(path: &str, request: impl Message) -> h2::Reason {
     for key in 0..20 {
         put_at(&rpc, format!("big/{key}"), noise(100_000)).await;
     }
-    let windows = Windows {
-        stream: 20_000,
-        connection: 65_535,
-    };
-    let mut raw = Raw::connect(own.node.address(), windows).await.unwrap();
-    let (response, _stream) = raw.start(path, frame(&request.encode_to_vec()), true).await.unwrap();
-    until("the read to begin", LIMIT, || {
-        (metric(&own.node, "etcd_mvcc_db_open_read_transactions") > 0.0).then_some(())
-    });
+    let (response, _connection) = leave_unread(&own.node, path, request).await;
     for _ in 0..200 {
         put_at(&rpc, "other", noise(100_000)).await;
     }

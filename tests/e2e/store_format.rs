@@ -136,6 +136,26 @@ fn an_upgraded_member_compresses_its_old_values_instead_of_raising_the_alarm() {
 }
 
 #[test]
+fn an_upgraded_member_that_fails_to_compress_raises_the_alarm() {
+    let mut own = support::start();
+    // They don't shrink, so the alarm is due even if the copy begins before its obstacle is there.
+    fill_with(&own.node, "large", 20, noise(VALUE_BYTES));
+    own.node.terminate();
+    let member = own.node.config.data_dir().join("member");
+    let file = FileLocation::new(&member.join("store.redb"));
+    rewrite_in_format_1(file.current().unwrap().unwrap()).unwrap();
+    own.node.config.extra.push("--quota-backend-bytes=1Mi".to_owned());
+    own.node.restart();
+    let _ = std::fs::create_dir(member.join("store.redb.incoming"));
+    let endpoint = format!("--endpoints={}", own.node.config.client_url());
+    wait::until("the alarm", cluster::LIMIT, || {
+        quoratectl::call_with_input(&["put", "after", "1", &endpoint], "");
+        let alarms = quoratectl::ok(&["alarm", "list", &endpoint]);
+        alarms.contains("NOSPACE").then_some(())
+    });
+}
+
+#[test]
 fn a_downgrade_and_migrate_leave_the_store_as_it_is() {
     let mut cluster = Cluster::of(&binary()).members(1).flag(QUOTA).start();
     fill(&cluster[0], "large", VALUES_ABOVE_QUOTA);

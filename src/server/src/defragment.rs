@@ -1,13 +1,14 @@
 //! Defragments the backend file: on request, and by itself before free pages fill the quota or the volume.
 //!
 //! A defragmentation also compresses the values from before an upgrade. The other members may have them compressed
-//! already, and accept writes for which this one has no room.
+//! already, and accept writes for which this one has no room. So it exceeds its quota meanwhile, as it does for their writes.
 
 use crate::member::Member;
 use crate::reclaim::{CHECK_INTERVAL, Demand, POLL_INTERVAL};
 use quorate_runtime::background_thread;
 use quorate_types::{Error, Status};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -27,6 +28,27 @@ const FULL_VOLUME_DIVISOR: u32 = 20;
 /// The store frees a replaced file gradually, and restores its reserve within this time.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Writes may add this part of the quota while older values are being compressed. Those may turn out not to shrink.
+const LOAN_DIVISOR: u64 = 8;
+
+/// The compression of the values from before an upgrade.
+#[derive(Default)]
+pub struct Compression {
+    /// The last automatic defragmentation has failed, so writes can't count on the next one.
+    has_failed: AtomicBool,
+    lent_bytes: AtomicU64,
+}
+
+impl Compression {
+    /// Whether a write beyond the quota may take its bytes in advance.
+    pub fn lend(&self, bytes: u64, quota: u64) -> bool {
+        let add = |lent: u64| lent.checked_add(bytes).filter(|lent| *lent <= quota / LOAN_DIVISOR);
+        self.lent_bytes
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .is_ok()
+    }
+}
+
 /// Defragments on a client's request. Unlike etcd, the member serves meanwhile. As in etcd, the defragmentation runs to
 /// its end even if the client cancels the call.
 pub async fn on_request(member: &Arc<Member>) -> Result<(), Status> {
@@ -42,8 +64,8 @@ pub async fn when_needed(member: Arc<Member>) {
     loop {
         sleep(2 * CHECK_INTERVAL).await;
         let quota = member.limits.quota_bytes;
-        // A member whose writes wait for the copy does not wait for its turn.
-        if !quota.is_some_and(|quota| member.is_about_to_compress(quota)) {
+        // A member whose writes depend on the copy does not wait for its turn.
+        if !quota.is_some_and(|quota| member.should_compress(quota)) {
             if !should_shrink() {
                 continue;
             }
@@ -65,6 +87,8 @@ pub async fn when_needed(member: Arc<Member>) {
         let begun = Instant::now();
         // The health service keeps reporting "serving", because all members may defragment within seconds of each other.
         let has_succeeded = run(&member, true).await.is_ok();
+        let has_failed = &member.reclaimer.compression.has_failed;
+        has_failed.store(!has_succeeded, Ordering::Relaxed);
         let cooldown = begun.elapsed() * COOLDOWN_FACTOR;
         let rest = if has_succeeded {
             retry_interval = Duration::ZERO;
@@ -88,7 +112,11 @@ async fn sleep_unless(time: Duration, is_urgent: impl Fn() -> bool) {
 
 impl Member {
     /// Whether [`when_needed`] is going to compress old values, or is doing so.
-    pub fn is_about_to_compress(&self, quota: u64) -> bool {
+    pub fn is_compressing(&self, quota: u64) -> bool {
+        self.should_compress(quota) && !self.reclaimer.compression.has_failed.load(Ordering::Relaxed)
+    }
+
+    fn should_compress(&self, quota: u64) -> bool {
         // The file can be smaller than what the quota counts, because pages of zeros are holes in it.
         let bytes = self.store.sizes().total_bytes.max(self.store.quota_committed_bytes());
         self.store.can_compress() && bytes >= quota - quota / 10
@@ -156,5 +184,17 @@ fn cause(error: &quorate_store::Error) -> String {
     match error {
         quorate_store::Error::NotDefragmented(source) => format!("{:#}", anyhow::Error::new(source.clone())),
         error => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compression_lends_an_eighth_of_the_quota() {
+        let compression = Compression::default();
+        let lent = [60, 41, u64::MAX, 40, 1].map(|bytes| compression.lend(bytes, 800));
+        assert_eq!(lent, [true, false, false, true, false]);
     }
 }

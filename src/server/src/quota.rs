@@ -18,11 +18,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
-/// A member that finishes a compaction within this time has no backlog of them.
-const COMPACTION_LAG_MAX: Duration = Duration::from_secs(1);
 /// How long a write above the quota waits for a commit of the queued changes to begin. Others may keep coming.
 const QUEUED_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -60,14 +58,17 @@ impl Member {
         self.store.quota_used_bytes().saturating_add(cost) < quota
     }
 
-    /// Only what is committed and stays raises the alarm. Queued and compacted rows do not, because a member with a slow
-    /// disk or a slow reader would stop the writes of all others. Its own callers wait for the space instead.
+    /// Waits while the write may come to fit. Queued rows raise no alarm, and neither do those that were compacted before the
+    /// write came, because a member with a slow disk or a slow reader would stop the writes of all others.
     async fn check_after_commits(self: &Arc<Self>, cost: u64, quota: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.limits.request_timeout;
+        // Early enough for clients whose own timeout is shorter.
+        let lags_from = Instant::now() + self.limits.request_timeout / 2;
         let settled_by = Instant::now() + QUEUED_WAIT_MAX;
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
-        // With frequent compactions, some rows are always about to be removed. They count only while this member lags.
-        let mut catching_up = pin!(self.catch_up_with_compactions());
+        // With frequent compactions, some rows are always about to be removed. So later compactions don't count.
+        let catch_up = || self.wait_for_compaction(self.store.compacted());
+        let mut catching_up = pin!(catch_up());
         let mut has_caught_up = false;
         let demand = Demand {
             file_bytes: cost,
@@ -76,25 +77,31 @@ impl Member {
         loop {
             let step = timeout_at(deadline, self.reclaim(demand)).await;
             let step = step.map_err(|_| Error::NoSpace)?;
-            // If the member may not compact, the clients' own compactions count only while it lags.
+            // If the member may not compact, it waits only for the clients' earlier compactions.
             let is_reclaiming =
                 step.is_some() && self.compacts_for_room() || matches!(step, Some(Step::EndRead { .. }));
             if is_reclaiming {
-                catching_up.set(self.catch_up_with_compactions());
+                catching_up.set(catch_up());
                 has_caught_up = false;
             }
-            // Read before the size, because the removal may end between the two.
-            let is_freeing_space = !has_caught_up && self.store.is_freeing_space() || self.is_about_to_compress(quota);
-            if self.fits(cost, quota) {
+            // Read before the size, because the space may become free between the two.
+            let is_removing = is_reclaiming || !has_caught_up && self.store.is_freeing_space();
+            let is_compressing = self.is_compressing(quota);
+            if self.fits(cost, quota) || is_compressing && self.reclaimer.compression.lend(cost, quota) {
                 return Ok(());
             }
+            // No removal helps if the live data fill the quota. A slow one is not worth the last hundredth either.
+            let live = self.store.quota_live_bytes_min();
+            let is_futile = live.saturating_add(cost) >= quota
+                || Instant::now() >= lags_from && is_exhausted(live, quota, Some(cost));
+            let is_freeing_space = is_removing && !is_futile || is_compressing;
             let committed = self.store.quota_committed_bytes();
             let is_over_quota = committed.saturating_add(cost) >= quota;
             // Queued records may replace larger ones, as the first start after a restore does with the v2 history.
             // A commit that has begun in time may take as long as the disk needs.
             let has_begun_in_time = Instant::now() < settled_by + self.store.commit_pending_for();
             let may_shrink = self.store.quota_used_bytes() > committed && has_begun_in_time;
-            if is_over_quota && !is_reclaiming && !is_freeing_space && !may_shrink {
+            if is_over_quota && !is_freeing_space && !may_shrink {
                 if is_exhausted(committed, quota, Some(cost)) {
                     *self.nospace_proposal.refused_bytes.lock() = Some(cost);
                     self.raise_nospace().await;
@@ -112,7 +119,10 @@ impl Member {
             }
             self.store.commit_soon();
             tokio::select! {
-                () = &mut catching_up, if !has_caught_up && !is_reclaiming => has_caught_up = true,
+                caught_up = &mut catching_up, if !has_caught_up && !is_reclaiming => {
+                    caught_up.map_err(|_| Error::NoSpace)?;
+                    has_caught_up = true;
+                }
                 () = sleep(POLL_INTERVAL) => {}
             }
         }
@@ -131,18 +141,6 @@ impl Member {
         quota.map_or(0, |quota| {
             bytes_to_end_alarm(quota, *self.nospace_proposal.refused_bytes.lock())
         })
-    }
-
-    async fn catch_up_with_compactions(&self) {
-        loop {
-            let newest = self.wait_for_compaction(self.store.compacted());
-            match timeout(COMPACTION_LAG_MAX, newest).await {
-                Ok(Ok(())) => return,
-                // The store has failed or is being replaced.
-                Ok(Err(_)) => std::future::pending().await,
-                Err(_) => {}
-            }
-        }
     }
 
     /// Returns when this member has applied the alarm, or when its proposal has failed. Otherwise a refused client

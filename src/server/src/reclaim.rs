@@ -23,6 +23,7 @@ use tracing::{info, warn};
 
 use self::long_reads::LongReads;
 use self::recent::Recent;
+use crate::defragment::Compression;
 use crate::member::Member;
 
 /// How often a member with room fills in the ledger.
@@ -33,6 +34,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub struct Reclaimer {
     pub reads: LongReads,
+    pub compression: Compression,
     /// The room that the store and the log have had. A replaced file is freed gradually, and that must cost no history.
     recent_room: parking_lot::Mutex<Recent<4>>,
     /// The number of live keys, which falls only through deletions.

@@ -1,13 +1,11 @@
 //! Members with default settings on volumes that are far smaller than their quota.
 
-use quorate_kit::{Node, requires};
-use quorate_types::proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
-};
+use quorate_kit::requires;
+use quorate_types::proto::etcdserverpb::{DefragmentRequest, DefragmentResponse};
 
 use super::*;
 use crate::mounts::{Image, Tmpfs, fill_up};
-use crate::support::{COMPACT, TestDir};
+use crate::support::TestDir;
 
 fn reserve_mib(node: &Node) -> u64 {
     let reserve = node.config.data_dir().join("member/store.redb.reserve");

@@ -73,7 +73,11 @@ impl Writer {
                 let floor = floor(&shared, mvcc.compacted);
                 walk.floor = walk.floor.min(floor);
                 let bytes_before = mvcc.index.heap_bytes();
+                let history_before = mvcc.index.total().history_bytes;
                 walk.from = mvcc.index.compact(from, floor, keys_max, &mut removed);
+                // Under the index's lock, so that these rows count as history without a break.
+                let taken_bytes = history_before - mvcc.index.total().history_bytes;
+                shared.backend.expect_removals(taken_bytes);
                 walk.freed_bytes += bytes_before.saturating_sub(mvcc.index.heap_bytes());
                 shared.footprint.set_index(&mvcc.index);
                 drop(mvcc);
@@ -100,6 +104,7 @@ impl Writer {
         let Some(walk) = ended else {
             return Ok(Progress::More);
         };
+        shared.backend.end_removals();
         observer.compaction_ended(walk.begun.elapsed());
         let compacted = shared.mvcc.read().compacted;
         Ok(shared.compaction.end_walk(walk.floor, compacted))

@@ -165,6 +165,32 @@ impl Backend {
         self.shared.control.lock().removal_share > 0
     }
 
+    /// Notes rows that compaction has taken from the index. Their removal is pushed later.
+    pub(crate) fn expect_removals(&self, bytes: u64) {
+        let removing = &mut self.shared.control.lock().removing;
+        match removing.last_mut() {
+            Some((expected, None)) => *expected += bytes,
+            _ => removing.push((bytes, None)),
+        }
+    }
+
+    /// Notes that all expected removals are pushed.
+    pub(crate) fn end_removals(&self) {
+        let control = &mut *self.shared.control.lock();
+        let (pushed, durable) = (control.pushed, control.durable);
+        control
+            .removing
+            .retain_mut(|(_, end)| *end.get_or_insert(pushed) > durable);
+    }
+
+    /// At least the bytes of the rows that have left the index, but not yet the file.
+    pub(crate) fn removing_bytes(&self) -> u64 {
+        let control = self.shared.control.lock();
+        let walks = control.removing.iter();
+        let unfinished = walks.filter(|(_, end)| end.is_none_or(|end| end > control.durable));
+        unfinished.map(|(bytes, _)| bytes).sum()
+    }
+
     /// Like [`Backend::flush`], without waiting.
     pub(crate) fn commit_soon(&self) {
         let mut control = self.shared.control.lock();

@@ -85,6 +85,9 @@ pub(super) struct Control {
     pub queued_share: usize,
     /// The part of `queued_share` that removals cause.
     pub removal_share: usize,
+    /// See [`super::Backend::removing_bytes`]. For each walk of a compaction: its bytes, and the value of `durable` at which they
+    /// are gone, which is `None` until the walk ends.
+    pub removing: Vec<(u64, Option<u64>)>,
     /// The sum of their [`Cost::size_change`].
     pub size_change: usize,
     /// See [`super::Options::pending_bytes_max`].

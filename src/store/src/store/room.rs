@@ -6,6 +6,9 @@ use quorate_room::volume::Volume;
 
 use super::Store;
 
+/// A row takes at most this many times its length in the file.
+const ROW_FACTOR_MAX: u64 = 2;
+
 /// Estimates of what old revisions and deletions take, including those that a compaction has yet to remove.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistorySize {
@@ -32,10 +35,19 @@ impl Store {
         let live = u128::from(total.bytes + total.keys * crate::mvcc::tally::VERSION_BYTES);
         let share = u128::from(self.quota_used_bytes()) * plain / (plain + live).max(1);
         HistorySize {
-            // The file also has v2 keys and leases, and a row takes at most twice its length.
-            file_bytes: share.min(2 * plain) as u64,
+            // The file also has v2 keys and leases.
+            file_bytes: (share as u64).min(ROW_FACTOR_MAX * total.history_bytes),
             memory_bytes: total.history_memory_bytes.min(shared.footprint.get().index as u64),
         }
+    }
+
+    /// The part of [`Store::quota_committed_bytes`] that no compaction can free, or less.
+    pub fn quota_live_bytes_min(&self) -> u64 {
+        let shared = self.root.current.load();
+        // In the order in which a compaction passes the rows on.
+        let indexed = shared.mvcc.read().index.total().history_bytes;
+        let history = indexed + shared.backend.removing_bytes();
+        self.quota_committed_bytes().saturating_sub(ROW_FACTOR_MAX * history)
     }
 
     /// Like [`Store::history_size`], before compression, for a prefix that [`Store::tally`] counts.
