@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use quorate_types::{Code, Error, Status};
 use tokio::time::Instant;
 
-use super::header_names::{CLIENT_API_VERSION, GATEWAY_MARK, GRPC_TIMEOUT};
+use super::header_names::{CLIENT_API_VERSION, GATEWAY_MARK, GRPC_TIMEOUT, find};
 use super::{CallRecord, Caller};
 use crate::peer_info::PeerInfo;
 
@@ -65,7 +65,7 @@ impl CallContext {
 
     /// The API version of the client's library. It must be UTF-8, because it becomes the value of a metric's label.
     pub fn client_api_version(&self) -> Result<Option<&str>, Status> {
-        match self.metadata.get(&CLIENT_API_VERSION) {
+        match find(&self.metadata, &CLIENT_API_VERSION) {
             None => Ok(None),
             Some(value) => match std::str::from_utf8(value.as_bytes()) {
                 Ok(version) => Ok(Some(version)),
@@ -77,7 +77,7 @@ impl CallContext {
 
 /// Reads `grpc-timeout`.
 pub(crate) fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
-    let Some(value) = headers.get(&GRPC_TIMEOUT) else {
+    let Some(value) = find(headers, &GRPC_TIMEOUT) else {
         return Ok(None);
     };
     let raw = String::from_utf8_lossy(value.as_bytes());

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 
 use super::CallContext;
-use super::header_names::{GATEWAY_MARK, HAS_LEADER, TOKEN};
+use super::header_names::{GATEWAY_MARK, HAS_LEADER, TOKEN, find};
 
 /// The API by which a request came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl<'a> Caller<'a> {
     }
 
     pub fn api(self) -> ClientApi {
-        match self.0.metadata().contains_key(&GATEWAY_MARK) {
+        match find(self.0.metadata(), &GATEWAY_MARK).is_some() {
             true => ClientApi::JsonGateway,
             false if self.0.is_console => ClientApi::Console,
             false => ClientApi::Grpc,
@@ -108,14 +108,14 @@ impl<'a> Caller<'a> {
     /// token.
     pub fn token(self) -> Option<Token<'a>> {
         let metadata = self.0.metadata();
-        let raw = metadata.get(&TOKEN).or_else(|| metadata.get(AUTHORIZATION))?;
+        let raw = find(metadata, &TOKEN).or_else(|| metadata.get(AUTHORIZATION))?;
         let token = std::str::from_utf8(raw.as_bytes()).unwrap_or("\u{fffd}");
         Some(Token(token.strip_prefix("Bearer ").unwrap_or(token)))
     }
 
     /// Whether the caller prefers an error to waiting while this member knows no leader.
     pub fn requires_leader(self) -> bool {
-        self.0.metadata().get(&HAS_LEADER).is_some_and(|value| value == "true")
+        find(self.0.metadata(), &HAS_LEADER).is_some_and(|value| value == "true")
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::HeaderMap;
 
-use super::header_names::GRPC_ENCODING;
+use super::header_names::{GRPC_ENCODING, find};
 
 /// The compression of messages whose prefix marks them as compressed, from the call's `grpc-encoding`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     pub(crate) fn of(headers: &HeaderMap) -> Self {
-        match headers.get(&GRPC_ENCODING).map(|value| value.as_bytes()) {
+        match find(headers, &GRPC_ENCODING).map(|value| value.as_bytes()) {
             None | Some(b"" | b"identity") => Encoding::Identity,
             Some(b"gzip") => Encoding::Gzip,
             Some(other) => Encoding::Unknown(String::from_utf8_lossy(other).into_owned()),

@@ -113,7 +113,7 @@ impl Queue {
         if self.batches.back().is_none_or(is_closed) {
             self.batches.push_back(OpenBatch {
                 buffer: Batch::buffer((self.last + self.last / 4).clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
-                waiters: Vec::new(),
+                waiters: Vec::with_capacity(self.usual_commands),
                 kept_bytes: 0,
                 queued_at: now,
                 grows_store: false,

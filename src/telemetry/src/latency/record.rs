@@ -89,7 +89,7 @@ impl Subject {
         self.names.clear();
         for name in [key, range_end, user] {
             if !name.is_empty() {
-                self.names.extend(name);
+                self.names.extend_from_slice_copy(name);
             }
         }
     }
