@@ -14,6 +14,7 @@ use crate::member::Member;
 use quorate_datadir::open::stand_in;
 use quorate_datadir::peers;
 use quorate_raft::node::resync::{Resync, ResyncError};
+use quorate_store::backend::ValueScrub;
 use quorate_types::Backoff;
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,7 +158,8 @@ async fn examine(member: &Arc<Member>) -> anyhow::Result<()> {
         );
         return Ok(());
     }
-    match (member.store.describe_loss(&scrub::values(member).await?), in_pages) {
+    let in_values = scrub::values(member, ValueScrub::default()).await?;
+    match (member.store.describe_loss(&in_values), in_pages) {
         (Some(lost), _) if member.node.has_intact_peer() => error!(
             lost,
             "this member has lost values that a peer still has: leave those keys as they are, and check that this volume has \

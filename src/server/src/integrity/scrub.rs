@@ -68,6 +68,7 @@ pub async fn run(member: Arc<Member>) {
 async fn scrub_store(member: &Arc<Member>) -> Infallible {
     let mut passes = Passes::default();
     // Only an earlier process can have left a corrupt value in a valid page without a record of it.
+    let inherited = member.store.revision().0;
     let mut has_checked_values = false;
     let mut has_found_on_device = false;
     loop {
@@ -81,7 +82,9 @@ async fn scrub_store(member: &Arc<Member>) -> Infallible {
         }
         let found = pages(member, skips_cache).await;
         has_found_on_device = skips_cache && matches!(found, Ok(Some(_)));
-        has_checked_values = has_checked_values || matches!(found, Ok(None)) && values(member).await.is_ok();
+        if !has_checked_values && matches!(found, Ok(None)) {
+            has_checked_values = values(member, ValueScrub::up_to(inherited)).await.is_ok();
+        }
         debug!(skips_cache, "scrubbed the store");
     }
 }
@@ -115,9 +118,9 @@ pub(super) async fn pages(member: &Member, skips_cache: bool) -> anyhow::Result<
 }
 
 /// The values that can't be read.
-pub(super) async fn values(member: &Member) -> anyhow::Result<ValueScrub> {
+pub(super) async fn values(member: &Member, scrub: ValueScrub) -> anyhow::Result<ValueScrub> {
     let store = member.store.clone();
-    paced(ValueScrub::default(), move |scrub| store.scrub_values(scrub)).await
+    paced(scrub, move |scrub| store.scrub_values(scrub)).await
 }
 
 /// Runs the slices of one pass, each on a thread that may block.

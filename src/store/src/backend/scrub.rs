@@ -38,6 +38,7 @@ pub struct PageScrub {
 #[derive(Debug, Default)]
 pub struct ValueScrub {
     after: Option<RowId>,
+    last: Option<RowId>,
     /// The first ones.
     pub lost: Vec<LostValue>,
     pub lost_count: usize,
@@ -137,12 +138,21 @@ fn failed_by_corruption(error: &io::Error) -> bool {
 impl ValueScrub {
     const LISTED_MAX: usize = 100;
 
+    /// Leaves out the values of later revisions.
+    pub fn up_to(revision: i64) -> Self {
+        Self {
+            last: Some(RowId::last_of(revision)),
+            ..Self::default()
+        }
+    }
+
     /// Breaks after the last slice.
     pub(crate) fn step(&mut self, image: &Image) -> Result<ControlFlow<()>, Error> {
         let from = self.after.map_or(Bound::Unbounded, Bound::Excluded);
+        let to = self.last.map_or(Bound::Unbounded, Bound::Included);
         let mut values = image.tables.values.reader(|error| image.shared.read_failed(error));
         let mut bytes = 0;
-        for row in image.file(image.tables.meta.range((from, Bound::Unbounded)))? {
+        for row in image.file(image.tables.meta.range((from, to)))? {
             let (id, stored) = image.file(row)?;
             let id = id.value();
             let meta = format::decode_meta(id, stored.value())?;

@@ -142,6 +142,11 @@ fn a_corrupt_value_spares_its_page_and_ends_with_its_compaction() {
     node = node.restart();
     assert_eq!(scrub_pages(&node.store), None);
     assert_eq!(loss(&node.store).unwrap(), "an old value of \"7\" (revision 9)");
+    for (revision, lost_count) in [(8, 0), (9, 1)] {
+        let mut scrub = ValueScrub::up_to(revision);
+        while node.store.scrub_values(&mut scrub).unwrap().is_continue() {}
+        assert_eq!(scrub.lost_count, lost_count);
+    }
     assert!(node.store.needs_copy());
 
     node.one(compact(node.store.revision().0)).unwrap();
