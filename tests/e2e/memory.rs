@@ -3,6 +3,8 @@
 //! The limit is set by a control group, whose processes the kernel kills if they exceed it. Where no control group can
 //! be created, the limit is set by `--memory-limit`, and the test compares the memory in use with it.
 
+mod crowds;
+mod large_deletions;
 mod large_responses;
 mod resize;
 mod state;

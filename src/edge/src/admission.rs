@@ -62,7 +62,7 @@ pub struct Limits {
     pub overhead_bytes: usize,
     /// Memory for request bodies.
     pub body_bytes: usize,
-    /// Memory for the text of large HTTP responses.
+    /// Memory for the text of large HTTP responses. The pieces of long gRPC responses always get as much.
     pub response_bytes: usize,
     /// Most elements in the repeated fields of one message, such as the operations of a transaction at all levels.
     pub elements_max: usize,
@@ -114,6 +114,10 @@ pub struct Admission {
     authenticated: Budgets,
     anonymous: Budgets,
     responses: Queue,
+    /// The pieces of long gRPC responses, until their clients have read them.
+    pieces: Account,
+    /// Those of them that are still being produced. It has no limit.
+    future_pieces: Account,
     refusals: [AtomicU64; Cause::ALL.len()],
 }
 
@@ -160,6 +164,8 @@ impl Admission {
             authenticated: Budgets::new(),
             anonymous: Budgets::new(),
             responses: Queue::new(),
+            pieces: Account::new(0),
+            future_pieces: Account::new(usize::MAX),
             refusals: Default::default(),
         };
         admission.resize(&limits);
@@ -173,6 +179,7 @@ impl Admission {
         self.authenticated.resize(limits, 1);
         self.anonymous.resize(limits, ANONYMOUS_PART);
         self.responses.account.set_limit(limits.response_bytes);
+        self.pieces.set_limit(limits.response_bytes);
     }
 
     /// How often a request was refused, or a connection evicted, for this cause.

@@ -16,7 +16,8 @@
 //!   past revisions, if its client reads slowly, or if a snapshot skipped revisions.
 //! * Memory is bounded. Queued events are charged with their size in memory, not on the wire. If an outbox is full, its
 //!   watchers go back to history until the client reads again. If the inbox is full, all watchers do. Streams take
-//!   turns with [`large_events`]. No watcher is ever cancelled for being slow.
+//!   turns with [`large_events`]. The events of a transaction that is larger still are [deferred](Response::is_deferred).
+//!   No watcher is ever cancelled for being slow.
 //!
 //! Invariants for each watcher:
 //! * `next` only grows, except when queued events are taken back out of the outbox.
@@ -49,10 +50,11 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use history::{History, HistoryError, Peeked, Replay};
+pub use history::{History, HistoryError, Peeked, ReadLimits, Replay};
 pub use hub::{Hub, Stats, Stepper};
-pub(crate) use payload::EVENTS_FIELD;
+pub(crate) use payload::{EVENTS_FIELD, replayed_bytes};
 pub use report::Client;
+pub(crate) use response::Deferred;
 pub use response::{Header, Response, Segments};
 pub use stream::WatchStream;
 
@@ -93,8 +95,8 @@ pub struct Options {
     pub response_bytes: usize,
     /// The size of one read of history for many key ranges. With less, each of their watchers gets its events one by one.
     pub sweep_bytes: usize,
-    /// Memory that the events of one transaction may take with their previous pairs. Beyond it, their response
-    /// [defers](Response::defers_prevs) those pairs.
+    /// Memory that the events of one transaction may take with their previous pairs. Beyond it, they are
+    /// [deferred](Response::is_deferred).
     pub transaction_bytes_max: usize,
     /// A response of this encoded size is split if its watcher allows it. The default is etcd's request limit + 512
     /// KiB.

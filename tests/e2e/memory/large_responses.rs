@@ -20,7 +20,7 @@ use super::Limited;
 use super::stored_values::{delete_prefix, start};
 use crate::support::{COMPACT, DELETE, PUT, RANGE, TXN, WATCH, get, prefix, put_at};
 
-fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
+pub(super) fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     let op = |request| pb::RequestOp { request: Some(request) };
     pb::TxnRequest {
         success: ops.into_iter().map(op).collect(),
@@ -39,7 +39,7 @@ fn replace(key: &str) -> pb::PutRequest {
     }
 }
 
-async fn list(rpc: &Rpc, key: &str) -> Vec<KeyValue> {
+pub(super) async fn list(rpc: &Rpc, key: &str) -> Vec<KeyValue> {
     rpc.unary::<pb::RangeResponse>(RANGE, &prefix(key)).await.unwrap().kvs
 }
 
@@ -251,7 +251,7 @@ async fn a_watch_is_cancelled_if_a_large_transaction_has_lost_its_previous_value
     assert_eq!(gateway.head().0, 200);
     assert!(gateway.line().unwrap().contains("created"));
 
-    // The client does not read yet, and the gateway takes only two responses in advance.
+    // The client does not read yet, and the gateway takes at most two responses in advance.
     let mut revision = 0;
     for range in ranges {
         let deleted: pb::DeleteRangeResponse = rpc.unary(DELETE, &delete_prefix(range)).await.unwrap();

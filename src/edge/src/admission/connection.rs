@@ -259,6 +259,31 @@ impl Connection {
         }
     }
 
+    /// Produces a piece of a long response once there is memory for it, and counts it until the client has read it.
+    ///
+    /// A crowd gets its requests admitted before any piece exists. So pieces beyond their share wait for room in the
+    /// process, and evict the clients that hold theirs and do not read.
+    pub(crate) async fn produce_piece<E>(
+        self: &Arc<Self>,
+        produce: impl Future<Output = Result<Bytes, E>>,
+    ) -> Result<Bytes, E> {
+        let admission = &self.admission;
+        let [memory, _future] = loop {
+            let accounts = [&admission.pieces, &admission.future_pieces];
+            let charges = accounts.map(|account| account.force(ORDINARY_PART_BYTES));
+            let future_bytes = admission.future_pieces.used();
+            if admission.pieces.used() <= admission.pieces.limit().max(ORDINARY_PART_BYTES)
+                || admission.overhead.process_has_room(future_bytes, Priority::LongLived)
+            {
+                break charges;
+            }
+            drop(charges);
+            admission.evict_stalled();
+            sleep(EVICTION_INTERVAL).await;
+        };
+        Ok(self.unsent(produce.await?, memory))
+    }
+
     fn unsent(self: &Arc<Self>, part: Bytes, memory: impl Send + 'static) -> Bytes {
         self.touch();
         self.unsent.fetch_add(1, Relaxed);

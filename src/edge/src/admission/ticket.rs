@@ -102,6 +102,11 @@ impl Ticket {
         self.admission().overhead.process_bytes.get()
     }
 
+    /// Whether a response may take this much more resident memory.
+    pub fn process_has_room(&self, bytes: usize) -> bool {
+        self.admission().overhead.process_has_room(bytes, Priority::Connection)
+    }
+
     /// Where the listeners record what they refuse.
     pub fn refusals(&self) -> &Refusals {
         self.0.connection.refusals()

@@ -47,6 +47,7 @@ pub(crate) async fn send_pieces(
         let room = std::future::poll_fn(|cx| poll_room(stream, cx, want)).await?;
         let piece = room.min(want).min(CHUNK_BYTES);
         let lease = conn.lease(piece).await.ok_or(Abandoned)?;
+        conn.admitted.wrote();
         stream
             .send_data(rest.split_front(piece).leased(lease), false)
             .map_err(|_| Abandoned)?;

@@ -320,13 +320,17 @@ async fn send_piece(
         prepared.await.map_err(|status| SendError::Body(status.code))?;
     }
     let _producing = conn.bodies.acquire().await.map_err(|_| Abandoned)?;
-    let piece = match body.next().await {
-        // Refuse an empty piece: after it, `left == total` would still hold and the prefix would be sent twice.
-        Some(Ok(piece)) if !piece.is_empty() => piece,
-        Some(Err(status)) => return Err(SendError::Body(status.code)),
-        None if left == 0 => bytes::Bytes::new(),
-        Some(Ok(_)) | None => return Err(SendError::Body(Code::Internal)),
+    let produce = async {
+        match body.next().await {
+            // Refuse an empty piece: after it, `left == total` would still hold and the prefix would be sent twice.
+            Some(Ok(piece)) if !piece.is_empty() => Ok(piece),
+            Some(Err(status)) => Err(SendError::Body(status.code)),
+            None if left == 0 => Ok(bytes::Bytes::new()),
+            Some(Ok(_)) | None => Err(SendError::Body(Code::Internal)),
+        }
     };
+    // Boxed, because the future of each call would have room for it.
+    let piece = Box::pin(conn.admitted.produce_piece(produce)).await?;
     let after = left.checked_sub(piece.len()).ok_or(SendError::Body(Code::Internal))?;
     let payload = if left == total {
         Payload::first_piece(total, piece).map_err(|_| SendError::Body(Code::Internal))?

@@ -123,7 +123,7 @@ impl Observer for ErrorLog {
 mod tests {
     use super::*;
     use quorate_runtime::memory_plan::Limit;
-    use quorate_store::watch::Replay;
+    use quorate_store::watch::{ReadLimits, Replay};
     use quorate_types::proto::etcdserverpb::WatchCreateRequest;
     use quorate_types::proto::mvccpb::KeyValue;
     use quorate_types::{KeyRange, Revision};
@@ -161,10 +161,11 @@ mod tests {
             -1
         }
 
-        fn read(&self, _: &KeyRange, _: Revision, _: usize, _: usize) -> Result<Replay, HistoryError> {
+        fn read(&self, _: &KeyRange, _: Revision, _: ReadLimits) -> Result<Replay, HistoryError> {
             Ok(Replay {
                 batches: Vec::new(),
                 through: Revision(2),
+                unread_events: 0,
             })
         }
 

@@ -172,7 +172,8 @@ impl View {
             }
         }
         for chunk in self.shared.pending.chunks_above(bound.max(from)) {
-            for row in chunk.rows.iter().filter(|row| row.id > bound && row.id >= from) {
+            let first = chunk.rows.partition_point(|row| row.id <= bound || row.id < from);
+            for row in &chunk.rows[first..] {
                 if each(MetaRow::of(row)).is_break() {
                     return Ok(());
                 }

@@ -16,7 +16,7 @@ use crate::mvcc::version::Version;
 use crate::state::Mvcc;
 use crate::tables::auth::permissions::Reader;
 use crate::tables::auth::ranges::Ranges;
-use crate::watch::{History, HistoryError, Peeked, Replay};
+use crate::watch::{History, HistoryError, Peeked, ReadLimits, Replay, replayed_bytes};
 
 /// Rows that one call scans at most if they don't match, so that a long history of other keys doesn't block the caller.
 const SCAN_ROWS_MAX: usize = 20_000;
@@ -31,6 +31,14 @@ struct Found {
     put: Option<Version>,
 }
 
+/// The changes that one read has found, complete up to `through`.
+struct Slice {
+    found: Vec<Found>,
+    through: i64,
+    /// See [`Replay::unread_events`].
+    unread_events: usize,
+}
+
 impl Store {
     /// Changes of keys in `range` from revision `from` on: at most `batches_max` transactions and about `bytes_max` of
     /// keys and values, but at least one transaction if there is any. Returns [`ApiError::Compacted`] if `from` is
@@ -43,8 +51,17 @@ impl Store {
         batches_max: usize,
         bytes_max: usize,
     ) -> Result<Replay, Error> {
+        let limits = ReadLimits {
+            batches_max,
+            bytes_max,
+            transaction_bytes_max: usize::MAX,
+        };
+        self.history_of_range(range, from, limits)
+    }
+
+    fn history_of_range(&self, range: &KeyRange, from: Revision, limits: ReadLimits) -> Result<Replay, Error> {
         let single = range.is_single().then_some(&range.start);
-        self.history_of(single, &|key| range.contains(key), from, batches_max, bytes_max)
+        self.history_of(single, &|key| range.contains(key), from, limits)
     }
 
     /// `single` is the only key that is wanted, if there is just one.
@@ -53,8 +70,7 @@ impl Store {
         single: Option<&Bytes>,
         is_wanted: &impl Fn(&[u8]) -> bool,
         from: Revision,
-        batches_max: usize,
-        bytes_max: usize,
+        limits: ReadLimits,
     ) -> Result<Replay, Error> {
         let shared = self.shared();
         let (view, newest, own) = {
@@ -66,7 +82,7 @@ impl Store {
             // The index has all versions of a single key, so there is no need to scan the rows of other keys.
             let own = single.map(|key| {
                 let versions = mvcc.index.versions_from(key, from.0);
-                take(key, versions, newest, batches_max, bytes_max)
+                take(key, versions, newest, limits.batches_max, limits.bytes_max)
             });
             // Take the View under the lock. A later compaction could remove rows that this call needs.
             (shared.backend.view()?, newest, own)
@@ -75,16 +91,21 @@ impl Store {
             return Ok(Replay {
                 batches: Vec::new(),
                 through: Revision(from.0 - 1),
+                unread_events: 0,
             });
         }
-        let (found, through) = match own {
-            Some(own) => own,
-            None => scan(&view, is_wanted, from, newest, batches_max, bytes_max)?,
+        let slice = match own {
+            Some((found, through)) => Slice {
+                found,
+                through,
+                unread_events: 0,
+            },
+            None => scan(&view, is_wanted, from, newest, limits)?,
         };
-        let batches = shared.complete(&view, found)?;
         Ok(Replay {
-            batches,
-            through: Revision(through),
+            batches: shared.complete(&view, slice.found)?,
+            through: Revision(slice.through),
+            unread_events: slice.unread_events,
         })
     }
 }
@@ -170,26 +191,14 @@ impl History for Store {
         }
     }
 
-    fn read(
-        &self,
-        range: &KeyRange,
-        from: Revision,
-        batches_max: usize,
-        bytes_max: usize,
-    ) -> Result<Replay, HistoryError> {
+    fn read(&self, range: &KeyRange, from: Revision, limits: ReadLimits) -> Result<Replay, HistoryError> {
         let failed = |error| self.history_error(error);
-        self.history(range, from, batches_max, bytes_max).map_err(failed)
+        self.history_of_range(range, from, limits).map_err(failed)
     }
 
-    fn read_ranges(
-        &self,
-        ranges: Vec<KeyRange>,
-        from: Revision,
-        batches_max: usize,
-        bytes_max: usize,
-    ) -> Result<Replay, HistoryError> {
+    fn read_ranges(&self, ranges: Vec<KeyRange>, from: Revision, limits: ReadLimits) -> Result<Replay, HistoryError> {
         let keys = Ranges::union(ranges);
-        let replay = self.history_of(None, &|key| keys.contains(key), from, batches_max, bytes_max);
+        let replay = self.history_of(None, &|key| keys.contains(key), from, limits);
         replay.map_err(|error| self.history_error(error))
     }
 
@@ -339,17 +348,20 @@ fn scan(
     is_wanted: &impl Fn(&[u8]) -> bool,
     from: Revision,
     newest: i64,
-    batches_max: usize,
-    bytes_max: usize,
-) -> Result<(Vec<Found>, i64), Error> {
-    let mut budget = budget(batches_max, bytes_max);
+    limits: ReadLimits,
+) -> Result<Slice, Error> {
+    let mut budget = budget(limits.batches_max, limits.bytes_max);
     let mut rows = Vec::new();
     let mut through = newest;
+    let mut unread_events = 0;
     let mut seen = 0;
     let mut last = from.0;
+    // Where the last transaction begins in `rows`, and its memory so far.
+    let mut begin = 0;
+    let mut transaction_bytes = 0usize;
     let first = RowId { main: from.0, sub: 0 };
     view.scan_rows(first, |row| {
-        if row.id.main > newest {
+        if row.id.main > through {
             return ControlFlow::Break(());
         }
         seen += 1;
@@ -359,13 +371,36 @@ fn scan(
             through = row.id.main - 1;
             return ControlFlow::Break(());
         }
-        last = row.id.main;
-        if wanted {
-            rows.push(found(Bytes::copy_from_slice(row.key), Version::of(&row)));
+        if row.id.main != last {
+            last = row.id.main;
+            begin = rows.len();
+            transaction_bytes = 0;
+        }
+        if !wanted {
+            return ControlFlow::Continue(());
+        }
+        let version = Version::of(&row);
+        let bytes = replayed_bytes(row.key.len() + version.value_len as usize);
+        transaction_bytes = transaction_bytes.saturating_add(bytes);
+        if transaction_bytes <= limits.transaction_bytes_max {
+            rows.push(found(Bytes::copy_from_slice(row.key), version));
+        } else if last == from.0 {
+            unread_events += rows.len() + 1;
+            rows.clear();
+            through = last;
+        } else {
+            // The next read begins with this transaction.
+            rows.truncate(begin);
+            through = last - 1;
+            return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
     })?;
-    Ok((rows, through))
+    Ok(Slice {
+        found: rows,
+        through,
+        unread_events,
+    })
 }
 
 #[cfg(test)]

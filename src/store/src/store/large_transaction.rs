@@ -1,24 +1,25 @@
-//! Encodes a watch response whose previous pairs don't fit into memory together.
+//! Encodes a watch response whose events don't fit into memory together.
 //!
-//! A short deletion may remove any amount of values, and its events share one response. The index knows the length of
-//! each pair. So the length of the message is known at once, and the values are read piece by piece while it is sent.
+//! A short deletion may remove any number of keys and any amount of values, and its events share one response. The rows
+//! and the index know the length of each pair. So one pass over them measures the message, and a second one reads the
+//! events piece by piece while it is sent.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use prost::Message;
 use prost::encoding::{encoded_len_varint, message};
-use quorate_types::proto::mvccpb;
+use quorate_types::proto::mvccpb::{self, event::EventType};
 
 use super::Store;
+use crate::backend::{RowId, View};
 use crate::error::Error;
 use crate::mvcc::SLICE_KEYS;
 use crate::mvcc::open_reads::Pin;
 use crate::mvcc::pair;
 use crate::mvcc::version::Version;
-use crate::state::{Mvcc, Shared};
-use crate::watch::{EVENTS_FIELD, Header, Response};
+use crate::state::Shared;
+use crate::watch::{Deferred, EVENTS_FIELD, Header, Response};
 
 /// A piece with several events has at most this size.
 const PIECE_BYTES: usize = 64 << 10;
@@ -30,42 +31,46 @@ pub struct WatchMessage {
     pub pieces: Vec<EventsPiece>,
 }
 
-/// Some events of a message. Compaction keeps their previous pairs while it exists.
+/// Some events of a message. Compaction keeps them and their previous pairs while it exists.
 pub struct EventsPiece {
     source: Arc<Source>,
-    events: Range<usize>,
+    subs: RangeInclusive<u32>,
     len: usize,
 }
 
 struct Source {
     shared: Arc<Shared>,
-    response: Response,
-    /// `None` if the pairs were compacted before the watch began. The events then have none.
-    pin: Option<Pin>,
+    wanted: Deferred,
+    /// False also if the previous pairs are compacted.
+    with_prev: bool,
+    pin: Pin,
+}
+
+/// An event without its values.
+struct Found {
+    key: Bytes,
+    version: Version,
+    prev: Option<Version>,
 }
 
 impl Store {
-    /// The messages of a response that [defers its previous pairs](Response::defers_prevs). If the client accepts
-    /// fragments, each stays below `fragment_bytes` if possible. Visits all keys, but reads no value.
+    /// The messages of a [deferred](Response::is_deferred) response. If the client accepts fragments, each stays below
+    /// `fragment_bytes` if possible. Reads the rows of the transaction, but no value.
     ///
-    /// Returns the response if compaction has taken pairs that its watcher is owed. The caller must then
-    /// [withhold](crate::watch::WatchStream::withhold) it.
+    /// `None` if compaction has taken the events, or previous pairs that their watcher is owed. The caller must then
+    /// [withhold](crate::watch::WatchStream::withhold) the response.
     pub fn watch_messages(
         &self,
-        response: Response,
+        response: &Response,
         header: &Header,
         fragment_bytes: usize,
-    ) -> Result<Vec<WatchMessage>, Box<Response>> {
-        let shared = self.shared();
-        let before = response.first_revision().0 - 1;
-        let mvcc = shared.mvcc.read();
-        let pin = (mvcc.compacted <= before).then(|| shared.reads.pin(before));
-        drop(mvcc);
-        if pin.is_none() && !response.is_complete_without_prevs() {
-            return Err(Box::new(response));
-        }
-        let source = Arc::new(Source { shared, response, pin });
-        let response = &source.response;
+    ) -> Result<Option<Vec<WatchMessage>>, Error> {
+        let wanted = response.deferred().expect("the response is deferred");
+        let Some(source) = Source::pin(self.shared(), wanted).map(Arc::new) else {
+            return Ok(None);
+        };
+        let lacks_prevs = !source.with_prev && wanted.prevs_from.is_some_and(|from| from <= wanted.revision);
+        let mut is_overtaken = false;
         let bytes_max = response.events_bytes_max(fragment_bytes);
         let message = |pieces, fragment| WatchMessage {
             head: response.encode_head(header, fragment),
@@ -74,58 +79,119 @@ impl Store {
         let mut messages = Vec::new();
         let mut pieces: Vec<EventsPiece> = Vec::new();
         let mut bytes = 0;
-        for (at, len) in source.lengths().into_iter().enumerate() {
+        source.visit(&source.shared.backend.view()?, &(0..=u32::MAX), |found| {
+            is_overtaken |= lacks_prevs && found.replaces_pair();
+            let len = found.encoded_len();
             if !pieces.is_empty() && bytes + len >= bytes_max {
                 messages.push(message(std::mem::take(&mut pieces), true));
                 bytes = 0;
             }
             bytes += len;
+            let sub = found.version.sub;
             match pieces.last_mut() {
                 Some(last) if last.len + len <= PIECE_BYTES => {
-                    last.events.end += 1;
+                    last.subs = *last.subs.start()..=sub;
                     last.len += len;
                 }
                 _ => pieces.push(EventsPiece {
                     source: source.clone(),
-                    events: at..at + 1,
+                    subs: sub..=sub,
                     len,
                 }),
             }
+            Ok(())
+        })?;
+        // The watcher's filters may have left nothing.
+        if !pieces.is_empty() {
+            messages.push(message(pieces, false));
         }
-        messages.push(message(pieces, false));
-        Ok(messages)
+        Ok((!is_overtaken).then_some(messages))
     }
 }
 
 impl Source {
-    /// An event without its previous pair, and the version of that pair.
-    fn event(&self, mvcc: &Mvcc, at: usize) -> (mvccpb::Event, Bytes, Option<Version>) {
-        let (message, event) = self.response.event(at);
-        let prev = event.prev.filter(|_| self.pin.is_some());
-        let prev = prev.and_then(|prev| mvcc.index.get(&event.key, prev.0));
-        (message, event.key.clone(), prev)
+    /// `None` if the transaction is compacted.
+    fn pin(shared: Arc<Shared>, wanted: &Deferred) -> Option<Self> {
+        let revision = wanted.revision.0;
+        let mvcc = shared.mvcc.read();
+        if revision < mvcc.compacted || shared.is_partial(shared.revision()) {
+            return None;
+        }
+        let with_prev = wanted.prevs_from.is_some() && revision > mvcc.compacted;
+        let pin = shared.reads.pin(revision - i64::from(with_prev));
+        drop(mvcc);
+        Some(Self {
+            shared,
+            wanted: wanted.clone(),
+            with_prev,
+            pin,
+        })
     }
 
-    /// The encoded length of each event.
-    fn lengths(&self) -> Vec<usize> {
-        let field = |len: usize| 1 + encoded_len_varint(len as u64) + len;
-        let count = self.response.events_len();
-        let mut lengths = Vec::with_capacity(count);
-        for first in (0..count).step_by(SLICE_KEYS) {
-            let mvcc = self.shared.mvcc.read();
-            lengths.extend((first..count.min(first + SLICE_KEYS)).map(|at| {
-                let (event, key, prev) = self.event(&mvcc, at);
-                field(event.encoded_len() + prev.map_or(0, |prev| pair::kvs_len(key.len(), &prev)))
-            }));
+    /// Passes the wanted events among these rows to `each`. Works in slices, so that no read of the file holds the index.
+    fn visit(
+        &self,
+        view: &View,
+        subs: &RangeInclusive<u32>,
+        mut each: impl FnMut(Found) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let wanted = &self.wanted;
+        let main = wanted.revision.0;
+        let last = RowId { main, sub: *subs.end() };
+        let mut next = Some(RowId {
+            main,
+            sub: *subs.start(),
+        });
+        while let Some(from) = next.take() {
+            let mut slice = Vec::new();
+            let mut key_bytes = 0;
+            view.scan_rows(from, |row| {
+                if row.id > last || slice.len() == SLICE_KEYS || key_bytes >= PIECE_BYTES {
+                    next = (row.id <= last).then_some(row.id);
+                    return ControlFlow::Break(());
+                }
+                let is_filtered = if row.tombstone { wanted.no_delete } else { wanted.no_put };
+                if !is_filtered && wanted.range.contains(row.key) {
+                    key_bytes += row.key.len();
+                    slice.push(Found {
+                        key: Bytes::copy_from_slice(row.key),
+                        version: Version::of(&row),
+                        prev: None,
+                    });
+                }
+                ControlFlow::Continue(())
+            })?;
+            if self.with_prev {
+                let mvcc = self.shared.mvcc.read();
+                for found in slice.iter_mut().filter(|found| found.replaces_pair()) {
+                    found.prev = mvcc.index.before_revision(&found.key, main);
+                }
+            }
+            slice.into_iter().try_for_each(&mut each)?;
         }
-        lengths
+        Ok(())
+    }
+}
+
+impl Found {
+    fn replaces_pair(&self) -> bool {
+        self.version.create != self.version.main
+    }
+
+    /// As an element of `WatchResponse.events`.
+    fn encoded_len(&self) -> usize {
+        let pair_len = |version| pair::kvs_len(self.key.len(), version);
+        // A put has the default type, which is left out.
+        let type_len = if self.version.is_tombstone() { 2 } else { 0 };
+        let len = type_len + pair_len(&self.version) + self.prev.as_ref().map_or(0, pair_len);
+        1 + encoded_len_varint(len as u64) + len
     }
 }
 
 impl EventsPiece {
     /// The revision that a compaction must leave readable while this exists.
-    pub fn pinned_revision(&self) -> Option<i64> {
-        self.source.pin.as_ref().map(Pin::revision)
+    pub fn pinned_revision(&self) -> i64 {
+        self.source.pin.revision()
     }
 
     pub fn encoded_len(&self) -> usize {
@@ -135,19 +201,28 @@ impl EventsPiece {
     /// Reads the file.
     pub fn encode(&self) -> Result<Bytes, Error> {
         let shared = &self.source.shared;
-        let mvcc = shared.mvcc.read();
-        let events = Vec::from_iter(self.events.clone().map(|at| self.source.event(&mvcc, at)));
         let view = shared.backend.view()?;
-        drop(mvcc);
         let mut out = Vec::with_capacity(self.len);
-        for (mut event, key, prev) in events {
-            if let Some(prev) = prev {
-                let value = shared.values.get(prev.row());
-                let value = value.map_or_else(|| view.value(prev.row()), Ok)?;
-                event.prev_kv = Some(pair::key_value(key, &prev, value));
-            }
+        self.source.visit(&view, &self.subs, |Found { key, version, prev }| {
+            // These stay out of the cache, because most are superseded.
+            let read = |version: Version| {
+                let cached = shared.values.get(version.row());
+                cached.map_or_else(|| view.value(version.row()), Ok)
+            };
+            let (kind, value) = if version.is_tombstone() {
+                (EventType::Delete, Bytes::new())
+            } else {
+                (EventType::Put, read(version)?)
+            };
+            let read_pair = |prev| read(prev).map(|value| pair::key_value(key.clone(), &prev, value));
+            let event = mvccpb::Event {
+                r#type: kind.into(),
+                prev_kv: prev.map(read_pair).transpose()?,
+                kv: Some(pair::key_value(key, &version, value)),
+            };
             message::encode(EVENTS_FIELD, &event, &mut out);
-        }
+            Ok(())
+        })?;
         Ok(out.into())
     }
 }

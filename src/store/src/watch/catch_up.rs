@@ -3,7 +3,7 @@
 //! it.
 
 use super::REVISIONS_PER_RESPONSE;
-use super::history::{History, HistoryError};
+use super::history::{History, HistoryError, ReadLimits};
 use super::payload::{Change, Chunk, load_prevs, peek_prevs};
 use super::slots::Ticket;
 use quorate_types::{KeyRange, Revision};
@@ -48,6 +48,8 @@ pub(super) struct Slice {
     pub(super) changes: Vec<Arc<Change>>,
     /// `changes` has all events up to and including this revision.
     pub(super) through: Revision,
+    /// See [`super::Replay::unread_events`].
+    pub(super) unread_events: usize,
 }
 
 impl Job {
@@ -62,9 +64,14 @@ impl Job {
     }
 
     fn read(&self, history: &dyn History) -> Result<Slice, HistoryError> {
+        let limits = |batches_max| ReadLimits {
+            batches_max,
+            bytes_max: self.bytes_max,
+            transaction_bytes_max: self.transaction_bytes_max,
+        };
         let replay = match &self.scope {
-            Scope::Range(range) => history.read(range, self.from, REVISIONS_PER_RESPONSE, self.bytes_max)?,
-            Scope::Sweep(ranges) => history.read_ranges(ranges.clone(), self.from, SWEEP_REVISIONS, self.bytes_max)?,
+            Scope::Range(range) => history.read(range, self.from, limits(REVISIONS_PER_RESPONSE))?,
+            Scope::Sweep(ranges) => history.read_ranges(ranges.clone(), self.from, limits(SWEEP_REVISIONS))?,
         };
         // After the read, because a compaction may have come during it.
         let compacted = history.compacted();
@@ -91,7 +98,11 @@ impl Job {
                 load_prevs(&changes, history)?;
             }
         }
-        Ok(Slice { changes, through })
+        Ok(Slice {
+            changes,
+            through,
+            unread_events: replay.unread_events,
+        })
     }
 }
 

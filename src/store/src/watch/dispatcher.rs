@@ -31,7 +31,7 @@ use super::outbox::{Delivery, Full, Outbox, QueuePosition};
 use super::payload::Chunk;
 use super::prev_reader::PrevJob;
 use super::report::Client;
-use super::response::{OwedPrevs, Response};
+use super::response::{Deferred, OwedPrevs, Response};
 use super::slots::{Slots, Ticket};
 use crate::command::Principal;
 use crate::file_reads::without_file_reads;
@@ -279,7 +279,7 @@ impl Dispatcher {
         };
         let tailored;
         let mut chunk = chunk;
-        if !watcher.takes_all() || watcher.next > chunk.first() {
+        if !chunk.is_unread() && (!watcher.takes_all() || watcher.next > chunk.first()) {
             let wanted = |change: &&Arc<super::payload::Change>| {
                 let filtered = if change.is_put() {
                     watcher.no_put
@@ -294,11 +294,30 @@ impl Dispatcher {
             }
             chunk = &tailored;
         }
-        let defers_prevs = watcher.with_prev && chunk.bytes(true) > self.shared.sizes.transaction_bytes_max.get();
-        if defers_prevs && chunk.revisions > 1 {
-            return self.deliver_each(at, &Chunk::split(&chunk.changes, 1), through);
+        let with_prev = watcher.with_prev;
+        let unread;
+        if with_prev && chunk.bytes(true) > self.shared.sizes.transaction_bytes_max.get() {
+            if chunk.revisions > 1 {
+                return self.deliver_each(at, &Chunk::split(&chunk.changes, 1), through);
+            }
+            unread = Arc::new(Chunk::unread(chunk.first(), chunk.events));
+            chunk = &unread;
         }
-        let with_prev = watcher.with_prev && !defers_prevs;
+        let mut deferred = None;
+        if chunk.is_unread() {
+            debug_assert!(watcher.next <= chunk.first());
+            let Some(group) = self.index.group(watcher.membership.group) else {
+                return Ok(());
+            };
+            deferred = Some(Box::new(Deferred {
+                watcher: ticket,
+                revision: chunk.first(),
+                range: group.range.clone(),
+                no_put: watcher.no_put,
+                no_delete: watcher.no_delete,
+                prevs_from: with_prev.then_some(watcher.prevs_from),
+            }));
+        }
         let Some(Some(stream)) = self.streams.get_mut(watcher.stream as usize) else {
             return Ok(());
         };
@@ -314,7 +333,7 @@ impl Dispatcher {
             chunk,
             with_prev,
             may_split: watcher.may_split,
-            defers_prevs,
+            deferred,
             owed: watcher.with_prev.then_some(OwedPrevs {
                 watcher: ticket,
                 from: watcher.prevs_from,

@@ -18,29 +18,16 @@ pub trait History: Send + Sync + 'static {
     fn compacted(&self) -> i64;
 
     /// The events in `range` from revision `from` on, in ascending order. Each batch is a whole transaction, reduced to
-    /// `range`. Returns at most `batches_max` transactions and about `bytes_max` of keys and values, but at least one
-    /// transaction if there is any. It may stop earlier, for example after many rows that did not match, as long as
-    /// `through` advances.
+    /// `range`. It may stop before its limits, for example after many rows that did not match, as long as `through`
+    /// advances.
     ///
     /// `from` may be the compacted revision: the changes made at that revision are still there, deletions included.
     /// Below it, the result is [`HistoryError::Compacted`].
-    fn read(
-        &self,
-        range: &KeyRange,
-        from: Revision,
-        batches_max: usize,
-        bytes_max: usize,
-    ) -> Result<Replay, HistoryError>;
+    fn read(&self, range: &KeyRange, from: Revision, limits: ReadLimits) -> Result<Replay, HistoryError>;
 
     /// Like [`read`](Self::read) for several ranges. It may return events of other keys too.
-    fn read_ranges(
-        &self,
-        _ranges: Vec<KeyRange>,
-        from: Revision,
-        batches_max: usize,
-        bytes_max: usize,
-    ) -> Result<Replay, HistoryError> {
-        self.read(&KeyRange::all(), from, batches_max, bytes_max)
+    fn read_ranges(&self, _ranges: Vec<KeyRange>, from: Revision, limits: ReadLimits) -> Result<Replay, HistoryError> {
+        self.read(&KeyRange::all(), from, limits)
     }
 
     /// The pair as written at exactly `mod_revision`; `None` if compaction has removed it.
@@ -64,6 +51,16 @@ pub trait History: Send + Sync + 'static {
     }
 }
 
+/// The limits of one read of history. It returns at least one transaction if there is any.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadLimits {
+    pub batches_max: usize,
+    /// Of keys and values, roughly.
+    pub bytes_max: usize,
+    /// A transaction whose events would take more memory may be left [unread](Replay::unread_events).
+    pub transaction_bytes_max: usize,
+}
+
 /// What is known about a pair without a read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Peeked {
@@ -82,6 +79,9 @@ pub struct Replay {
     /// `batches` has all events of the range from `from` up to and including this revision. At the end of history this
     /// is the newest revision; `from − 1` means that the store has not reached `from` yet.
     pub through: Revision,
+    /// If not 0, the transaction at `from` has so many events in the range, and they were too large to be read. `batches`
+    /// is empty then, and `through` is `from`.
+    pub unread_events: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -46,7 +46,7 @@ pub(super) enum Request {
     MemoryFreed,
     /// Previous pairs for the stream could not be read.
     PrevsFailed(StreamId),
-    /// Compaction has taken the previous pairs of a watcher's events up to this revision before they were sent.
+    /// Compaction has taken a watcher's events up to this revision, or their previous pairs, before they were sent.
     Overtaken(Ticket, Revision),
     Close(StreamId),
 }

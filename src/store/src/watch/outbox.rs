@@ -15,7 +15,7 @@
 use super::hub::Shared;
 use super::large_events::Charge;
 use super::payload::{Change, Chunk};
-use super::response::{Events, OwedPrevs, Response};
+use super::response::{Deferred, Events, OwedPrevs, Response};
 use super::{REVISIONS_PER_RESPONSE, STREAM_SHARE_BYTES};
 use parking_lot::Mutex;
 use quorate_room::Ceiling;
@@ -134,8 +134,8 @@ pub(super) struct Delivery<'a> {
     pub(super) chunk: &'a Arc<Chunk>,
     pub(super) with_prev: bool,
     pub(super) may_split: bool,
-    /// See [`Response::defers_prevs`]. Such events have a response of their own.
-    pub(super) defers_prevs: bool,
+    /// Deferred events have a response of their own.
+    pub(super) deferred: Option<Box<Deferred>>,
     pub(super) owed: Option<OwedPrevs>,
     /// The position that the last delivery for this watcher returned.
     pub(super) join: QueuePosition,
@@ -260,7 +260,7 @@ impl Outbox {
             chunk,
             with_prev,
             may_split,
-            defers_prevs,
+            deferred,
             owed,
             join,
         } = delivery;
@@ -282,10 +282,11 @@ impl Outbox {
             return Err(Full);
         }
         let wire_bytes = chunk.wire_bytes(with_prev);
-        let events = chunk.changes.len();
+        let events = chunk.events;
+        let is_deferred = deferred.is_some();
         // Such events join no response, or a steady flow of them would keep it from being sent.
         let lacks_prevs = with_prev && chunk.lacks_prevs();
-        if !lacks_prevs && !defers_prevs && join.0 >= state.front.max(state.barrier) {
+        if !lacks_prevs && !is_deferred && join.0 >= state.front.max(state.barrier) {
             let at = usize::try_from(join.0 - state.front).unwrap_or(usize::MAX);
             if let Some(queued) = state.queue.get_mut(at)
                 && queued.wire_bytes + wire_bytes <= self.response_bytes.get()
@@ -318,7 +319,7 @@ impl Outbox {
             events: Events::new(Arc::clone(chunk), with_prev, may_split),
             ..Response::default()
         };
-        response.events.defers_prevs = defers_prevs;
+        response.events.deferred = deferred;
         response.events.owed = owed;
         let queued = Queued {
             bytes,
@@ -328,7 +329,7 @@ impl Outbox {
             ..Queued::new(response)
         };
         let position = self.push(state, queued);
-        Ok(if defers_prevs {
+        Ok(if is_deferred {
             QueuePosition::default()
         } else {
             position

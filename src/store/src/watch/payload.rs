@@ -19,6 +19,11 @@ const FIELDS_BYTES: usize = 48;
 /// allocator for the four or five allocations that it consists of.
 const EVENT_OVERHEAD: usize = 320;
 
+/// Rough memory of an event from history. The lists of the read take as much as the [`Change`] that it becomes.
+pub(crate) fn replayed_bytes(key_and_value_len: usize) -> usize {
+    2 * (key_and_value_len + EVENT_OVERHEAD)
+}
+
 /// One event that at least one watcher wants. It does not keep the rest of its transaction in memory, which may be much
 /// larger and which perhaps no client watches.
 #[derive(Debug)]
@@ -52,10 +57,6 @@ impl Change {
             plain: OnceLock::new(),
             with_prev: OnceLock::new(),
         })
-    }
-
-    pub(super) fn event(&self) -> &Event {
-        &self.event
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -172,7 +173,7 @@ pub(super) fn load_prevs(changes: &[Arc<Change>], history: &dyn History) -> Resu
 }
 
 /// Takes the previous pairs that are in memory, and the lengths of the others. A transaction with so many events that it
-/// exceeds `transaction_bytes_max` gets only lengths, because its response will defer the pairs.
+/// exceeds `transaction_bytes_max` gets only lengths, because its events will be deferred.
 pub(super) fn peek_prevs(changes: &[Arc<Change>], history: &dyn History, transaction_bytes_max: usize) {
     let is_large = |changes: &[Arc<Change>]| changes.len() * 2 * EVENT_OVERHEAD > transaction_bytes_max;
     if !is_large(changes) {
@@ -212,10 +213,14 @@ fn lacking_prevs(changes: &[Arc<Change>]) -> (Vec<&Change>, Vec<PairId<'_>>) {
         .unzip()
 }
 
-/// Events of whole transactions, in order, which are shared by all watchers that want the same ones. Never empty.
-#[derive(Debug)]
+/// Events of whole transactions, in order, which are shared by all watchers that want the same ones.
+#[derive(Debug, Default)]
 pub(super) struct Chunk {
+    /// Empty only if the chunk is [unread](Self::unread).
     pub(super) changes: Vec<Arc<Change>>,
+    pub(super) events: usize,
+    first: Revision,
+    last: Revision,
     /// How many different revisions there are.
     pub(super) revisions: usize,
     /// Bytes of keys and values.
@@ -232,20 +237,19 @@ pub(super) struct Chunk {
 impl Chunk {
     /// `None` if there are no events. If a watcher wants previous pairs, they must have been read or peeked before.
     pub(super) fn new(changes: Vec<Arc<Change>>) -> Option<Self> {
-        let mut last = changes.first()?.revision();
+        let first = changes.first()?.revision();
         let mut chunk = Self {
+            events: changes.len(),
             changes,
+            first,
+            last: first,
             revisions: 1,
-            len: 0,
-            prev_len: 0,
-            prevs: 0,
-            lacked_prevs: false,
-            charges: Default::default(),
+            ..Self::default()
         };
         for change in &chunk.changes {
-            debug_assert!(change.revision() >= last, "events out of order");
-            chunk.revisions += usize::from(change.revision() > last);
-            last = change.revision();
+            debug_assert!(change.revision() >= chunk.last, "events out of order");
+            chunk.revisions += usize::from(change.revision() > chunk.last);
+            chunk.last = change.revision();
             chunk.len += change.len();
             chunk.lacked_prevs |= change.lacks_prev();
             if let Some(value_len) = change.prev_value_len() {
@@ -254,6 +258,21 @@ impl Chunk {
             }
         }
         Some(chunk)
+    }
+
+    /// Stands for events of one transaction that stay in the store until they are sent.
+    pub(super) fn unread(revision: Revision, events: usize) -> Self {
+        Self {
+            events,
+            first: revision,
+            last: revision,
+            revisions: 1,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_unread(&self) -> bool {
+        self.changes.is_empty()
     }
 
     /// Cuts changes between transactions, into chunks that each fit a response of about `bytes_max`.
@@ -287,11 +306,11 @@ impl Chunk {
     }
 
     pub(super) fn first(&self) -> Revision {
-        self.changes.first().map(|change| change.revision()).unwrap_or_default()
+        self.first
     }
 
     pub(super) fn last(&self) -> Revision {
-        self.changes.last().map(|change| change.revision()).unwrap_or_default()
+        self.last
     }
 
     /// Rough encoded size.

@@ -3,12 +3,10 @@
 use super::large_events::Charge;
 use super::payload::{Change, Chunk};
 use super::slots::Ticket;
-use crate::event::Event;
 use bytes::Bytes;
 use prost::Message;
 use quorate_types::proto::etcdserverpb as pb;
-use quorate_types::proto::mvccpb;
-use quorate_types::{Error, Revision, Status};
+use quorate_types::{Error, KeyRange, Revision, Status};
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -48,10 +46,22 @@ pub(super) struct Events {
     pub(super) with_prev: bool,
     /// Whether the client accepts fragments.
     pub(super) may_split: bool,
-    /// See [`Response::defers_prevs`]. There is only one chunk then, and `with_prev` is false.
-    pub(super) defers_prevs: bool,
+    /// See [`Response::is_deferred`]. The only chunk is unread then.
+    pub(super) deferred: Option<Box<Deferred>>,
     /// `None` unless the watcher wants previous pairs.
     pub(super) owed: Option<OwedPrevs>,
+}
+
+/// The events of one transaction that a watcher wants.
+#[derive(Clone, Debug)]
+pub(crate) struct Deferred {
+    pub(super) watcher: Ticket,
+    pub(crate) revision: Revision,
+    pub(crate) range: KeyRange,
+    pub(crate) no_put: bool,
+    pub(crate) no_delete: bool,
+    /// See [`OwedPrevs::from`]. `None` unless the watcher wants previous pairs.
+    pub(crate) prevs_from: Option<Revision>,
 }
 
 /// The previous pairs that a watcher must get, or else be cancelled.
@@ -69,7 +79,7 @@ impl Events {
             more: Vec::new(),
             with_prev,
             may_split,
-            defers_prevs: false,
+            deferred: None,
             owed: None,
         }
     }
@@ -96,7 +106,7 @@ impl Events {
     /// The last event that is owed a previous pair and has none, with its watcher.
     pub(super) fn last_without_prev(&self) -> Option<(Ticket, Revision)> {
         let OwedPrevs { watcher, from } = self.owed?;
-        let has_none = |change: &&Arc<Change>| change.replaces_pair() && (!self.with_prev || change.prev().is_none());
+        let has_none = |change: &&Arc<Change>| change.replaces_pair() && change.prev().is_none();
         let last = self.changes().filter(has_none).last()?.revision();
         (last >= from).then_some((watcher, last))
     }
@@ -107,11 +117,7 @@ impl Events {
     }
 
     fn len(&self) -> usize {
-        self.first
-            .iter()
-            .chain(&self.more)
-            .map(|chunk| chunk.changes.len())
-            .sum()
+        self.first.iter().chain(&self.more).map(|chunk| chunk.events).sum()
     }
 }
 
@@ -181,29 +187,19 @@ impl Response {
         !self.is_control() && self.events.first.is_none()
     }
 
+    /// Deferred events may count although the watcher filters them out.
     pub fn events_len(&self) -> usize {
         self.events.len()
     }
 
-    /// Whether the events lack their previous pairs, because those are too large. Such a response must be encoded by
-    /// [`crate::Store::watch_messages`].
-    pub fn defers_prevs(&self) -> bool {
-        self.events.defers_prevs
+    /// Whether the events are still in the store, because they are too large for memory. Such a response must be encoded
+    /// by [`crate::Store::watch_messages`].
+    pub fn is_deferred(&self) -> bool {
+        self.events.deferred.is_some()
     }
 
-    /// Whether a response that defers its previous pairs may be sent without them.
-    pub(crate) fn is_complete_without_prevs(&self) -> bool {
-        self.events.last_without_prev().is_none()
-    }
-
-    pub(crate) fn first_revision(&self) -> Revision {
-        self.events.first_revision().unwrap_or_default()
-    }
-
-    /// An event of a response that defers its previous pairs, also as a message.
-    pub(crate) fn event(&self, at: usize) -> (mvccpb::Event, &Event) {
-        let change = &self.events.first.as_ref().expect("the response has events").changes[at];
-        (change.to_message(false), change.event())
+    pub(crate) fn deferred(&self) -> Option<&Deferred> {
+        self.events.deferred.as_deref()
     }
 
     /// The size that the events of one message should stay below.
@@ -273,7 +269,7 @@ impl Response {
     /// Whether the response is too large and its client accepts fragments.
     pub(super) fn must_split(&self, limit: usize) -> bool {
         self.events.may_split
-            && !self.defers_prevs()
+            && !self.is_deferred()
             && self.events.len() > 1
             && self.head_max() + self.events_encoded_len() >= limit
     }

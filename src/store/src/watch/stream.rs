@@ -4,9 +4,10 @@ use super::hub::Shared;
 use super::inbox::{Request, StreamId};
 use super::outbox::{Outbox, Popped};
 use super::response::Response;
+use super::slots::Ticket;
 use crate::command::Principal;
-use quorate_types::Status;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
+use quorate_types::{Revision, Status};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -23,7 +24,7 @@ pub struct WatchStream {
     outbox: Arc<Outbox>,
     /// The remaining fragments of a response that was too large.
     pieces: VecDeque<Response>,
-    /// The watch ids whose events were [withheld](Self::withhold), until their cancellation is handed out.
+    /// The watch ids whose events were withheld, until their cancellation is handed out.
     overtaken: BTreeSet<i64>,
     principal: Principal,
 }
@@ -129,7 +130,13 @@ impl WatchStream {
             let Some(response) = response else {
                 return Poll::Pending;
             };
-            if self.skips(&response) || !response.defers_prevs() && self.withhold(&response) {
+            if self.skips(&response) {
+                continue;
+            }
+            // A client that keeps an index by values could not tell an event without its previous pair from the creation
+            // of a key, and would keep the old entry for good.
+            if let Some((watcher, revision)) = response.events.last_without_prev() {
+                self.cancel_overtaken(response.watch_id, watcher, revision);
                 continue;
             }
             let limit = self.shared.options.fragment_bytes;
@@ -140,16 +147,16 @@ impl WatchStream {
         }
     }
 
-    /// Has the watcher cancelled as compacted if an event of the response lacks its previous pair, and returns true then.
-    /// The response must not be sent in that case. A client that keeps an index by values could not tell such an event
-    /// from the creation of a key, and would keep the old entry for good.
-    pub fn withhold(&mut self, response: &Response) -> bool {
-        let Some((watcher, revision)) = response.events.last_without_prev() else {
-            return false;
-        };
-        self.overtaken.insert(response.watch_id);
+    /// Has the watcher cancelled as compacted, in place of a deferred response that compaction has overtaken.
+    pub fn withhold(&mut self, response: &Response) {
+        if let Some(deferred) = response.deferred() {
+            self.cancel_overtaken(response.watch_id, deferred.watcher, deferred.revision);
+        }
+    }
+
+    fn cancel_overtaken(&mut self, watch_id: i64, watcher: Ticket, revision: Revision) {
+        self.overtaken.insert(watch_id);
         self.shared.inbox.request(Request::Overtaken(watcher, revision));
-        true
     }
 
     /// Whether the response would take a client past withheld events. Progress of the whole stream does that too.

@@ -91,7 +91,8 @@ impl Sink {
         let mut left = total;
         while left > 0 {
             pace.keep(self.ready()).await??;
-            let piece = body.next().await.ok_or_else(mismatched)??;
+            let produce = async { body.next().await.ok_or_else(mismatched)? };
+            let piece = self.conn.admitted.produce_piece(produce).await?;
             let len = piece.len();
             left = left.checked_sub(len).ok_or_else(mismatched)?;
             pace.keep(self.send_part(Payload::bytes(piece), left > 0)).await??;
@@ -119,6 +120,7 @@ impl Sink {
             let mut unused = UnusedRoom(Some(&self.half));
             let lease = self.conn.lease(piece).await.ok_or(Error::CallerCanceled)?;
             unused.0 = None;
+            self.conn.admitted.wrote();
             let part = rest.split_front(piece).leased(lease);
             self.half.send(part, more || rest.has_remaining())?;
         }

@@ -4,9 +4,11 @@
 //! [`Replies`]. Messages have no gRPC prefix on either side. They are not counted here: the transport reports its calls
 //! to the metrics.
 
+use std::sync::Arc;
+
 use bytes::{Buf, Bytes};
 use quorate_types::{Code, Error, Status};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::{Incoming, Message, Outgoing};
 use crate::rpc::payload::{PREFIX_LEN, Payload};
@@ -17,7 +19,12 @@ use crate::rpc::{Limits, Reply, ReplyBody};
 pub struct Requests(mpsc::Sender<Bytes>);
 
 /// Yields the handler's messages. Dropping it tells the handler that the client has disconnected.
-pub struct Replies(mpsc::Receiver<Reply>);
+pub struct Replies {
+    messages: mpsc::Receiver<(Reply, OwnedSemaphorePermit)>,
+    /// The room of the last message. A handler accounts for a message until there is room for the next one, so the room
+    /// must not be free while the transport still holds the message.
+    taken: Option<OwnedSemaphorePermit>,
+}
 
 /// Both sides of one call. In each direction, up to `messages_max` messages wait for the other side.
 pub fn call(messages_max: usize, limits: &Limits) -> (Requests, Replies, Incoming, Outgoing) {
@@ -25,11 +32,15 @@ pub fn call(messages_max: usize, limits: &Limits) -> (Requests, Replies, Incomin
     let (sink, replies) = mpsc::channel(messages_max);
     let sink = Sink {
         messages: sink,
+        room: Arc::new(Semaphore::new(messages_max)),
         pace: PaceLimits::of(limits),
     };
     (
         Requests(requests),
-        Replies(replies),
+        Replies {
+            messages: replies,
+            taken: None,
+        },
         Incoming(super::Source::Memory(Source(source))),
         Outgoing(super::Sink::Memory(sink)),
     )
@@ -46,9 +57,12 @@ impl Requests {
 
 impl Replies {
     /// The next message, or `None` once the handler has dropped its [`Outgoing`]. Its segments are not joined,
-    /// because all watchers of an event share its bytes.
+    /// because all watchers of an event share its bytes. Call this when you are done with the last one.
     pub async fn message(&mut self) -> Option<Reply> {
-        self.0.recv().await
+        self.taken = None;
+        let (message, room) = self.messages.recv().await?;
+        self.taken = Some(room);
+        Some(message)
     }
 }
 
@@ -61,21 +75,27 @@ impl Source {
 }
 
 pub(super) struct Sink {
-    messages: mpsc::Sender<Reply>,
+    messages: mpsc::Sender<(Reply, OwnedSemaphorePermit)>,
+    room: Arc<Semaphore>,
     pace: PaceLimits,
 }
 
 impl Sink {
+    async fn pass(&self, reply: Reply) -> Result<(), Status> {
+        let room = Arc::clone(&self.room).acquire_owned().await.map_err(canceled)?;
+        self.messages.send((reply, room)).await.map_err(canceled)
+    }
+
     pub(super) async fn send(&self, message: Message) -> Result<(), Status> {
         let message = match message {
             Message::One(bytes) => vec![bytes],
             Message::Segments(segments) => segments,
         };
-        self.messages.send(Reply::Segments(message)).await.map_err(canceled)
+        self.pass(Reply::Segments(message)).await
     }
 
     pub(super) async fn send_body(&self, body: Box<dyn ReplyBody>) -> Result<(), Status> {
-        self.messages.send(Reply::Body(body)).await.map_err(canceled)
+        self.pass(Reply::Body(body)).await
     }
 
     /// Removes the prefixes.
@@ -91,14 +111,15 @@ impl Sink {
                 return Err(cut_off());
             }
             let message = rest.split_front(len).into_segments();
-            self.messages.send(Reply::Segments(message)).await.map_err(canceled)?;
+            self.pass(Reply::Segments(message)).await?;
         }
         Ok(())
     }
 
     pub(super) async fn ready(&self) -> Result<(), Status> {
         // The permit is returned at once. This is the only sender, so the room stays free.
-        self.messages.reserve().await.map(drop).map_err(canceled)
+        drop(self.room.acquire().await.map_err(canceled)?);
+        self.send_head()
     }
 
     pub(super) fn pace(&self) -> PaceLimits {
@@ -115,7 +136,7 @@ impl Sink {
     }
 }
 
-fn canceled<T>(_: mpsc::error::SendError<T>) -> Status {
+fn canceled<E>(_: E) -> Status {
     Error::CallerCanceled.into()
 }
 
@@ -172,6 +193,8 @@ mod tests {
         assert!(outgoing.ready().now_or_never().is_none());
         assert!(outgoing.send(Bytes::from_static(b"second")).now_or_never().is_none());
         assert_eq!(joined(replies.message().await), b"first");
+        assert!(outgoing.ready().now_or_never().is_none(), "the transport still has it");
+        assert!(replies.message().now_or_never().is_none());
         outgoing.ready().await.unwrap();
         drop(replies);
         assert_eq!(outgoing.ready().await.unwrap_err().code, Code::Canceled);

@@ -1,7 +1,7 @@
 //! Streaming calls: each value of the body is a request, and each message of the handler is a line of the response.
 
 use bytes::Bytes;
-use quorate_edge::admission::Ticket;
+use quorate_edge::admission::{ResponseMemory, Ticket};
 use quorate_edge::http::RequestBody;
 use quorate_edge::rpc::local::CallMetrics;
 use quorate_edge::rpc::stream::memory::{self as in_memory, Replies, Requests};
@@ -82,15 +82,17 @@ impl Gateway {
         let mut text = LINE_START.to_vec();
         if len <= call.ticket.process_bytes() / 4 {
             memory = Some(call.ticket.connection().reserve_response(2 * len).await);
-            text.reserve(2 * len);
+            // The text of short deletions is that long. Growing would copy it, and unused capacity takes no memory.
+            text.reserve(4 * len);
         }
         let mut writer = Writer::new(call.of.output, len);
         let mut pace = self.0.rpc.pace().revocable(body.revocation());
         while let Some(piece) = body.next().await {
             for part in piece?.chunks(PART_BYTES) {
-                if memory.is_none() && text.len() >= PART_BYTES {
+                if text.len() >= PART_BYTES && (memory.is_none() || !call.ticket.process_has_room(PART_BYTES)) {
                     pace.sent(text.len());
-                    pace.keep(feed.send(std::mem::take(&mut text).into())).await??;
+                    let chunk = chunk(std::mem::take(&mut text), memory.take());
+                    pace.keep(feed.send(chunk)).await??;
                 }
                 writer.write(part, &mut text)?;
             }
@@ -99,10 +101,14 @@ impl Gateway {
             return Err(Malformed.into());
         }
         text.extend_from_slice(LINE_END);
-        Ok(match memory {
-            Some(memory) => memory.attach(text),
-            None => text.into(),
-        })
+        Ok(chunk(text, memory))
+    }
+}
+
+fn chunk(text: Vec<u8>, memory: Option<ResponseMemory>) -> Bytes {
+    match memory {
+        Some(memory) => memory.attach(text),
+        None => text.into(),
     }
 }
 

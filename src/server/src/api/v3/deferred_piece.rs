@@ -47,7 +47,7 @@ impl DeferredPiece {
     /// A piece of a range is split off only after its response is listed.
     pub fn pinned_revision(&self) -> Option<i64> {
         match &*self.source {
-            Source::Events(events) => events.pinned_revision(),
+            Source::Events(events) => Some(events.pinned_revision()),
             Source::Pairs(_) => None,
         }
     }

@@ -154,6 +154,10 @@ impl<'a> Changes<'a> {
         while !self.is_finished {
             let next = poll_fn(|cx| self.stream.poll_next(cx)).await;
             let response = next.ok_or(Error::Stopped)?;
+            // The caller reads the present leader instead, as after a compaction.
+            if response.is_deferred() {
+                break;
+            }
             let header = Header {
                 cluster_id: self.member.cluster.0,
                 member_id: self.member.id.0,

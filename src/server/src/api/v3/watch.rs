@@ -292,7 +292,7 @@ async fn responses(
     }
 }
 
-/// Sends a response whose previous pairs are read while the client takes them.
+/// Sends a response whose events are read while the client takes them.
 async fn send_large(
     member: &Arc<Member>,
     guard: &mut Guard<'_>,
@@ -303,11 +303,12 @@ async fn send_large(
     outgoing: &mut Outgoing,
 ) -> Result<(), Status> {
     let fragment_bytes = member.hub.fragment_bytes();
-    let measure = move |store: &Store| Ok(store.watch_messages(response, &header, fragment_bytes));
-    let messages = run_after_write(member, measure).await?.unwrap_or_else(|overtaken| {
-        stream.lock().withhold(&overtaken);
-        Vec::new()
-    });
+    let measure = move |store: &Store| Ok((store.watch_messages(&response, &header, fragment_bytes)?, response));
+    let (messages, response) = run_after_write(member, measure).await?;
+    let Some(messages) = messages else {
+        stream.lock().withhold(&response);
+        return Ok(());
+    };
     // Each message has a pace of its own, but all fragments together keep one revision readable.
     let mut pace = (messages.len() > 1).then(|| outgoing.pace());
     for message in messages {
@@ -361,7 +362,7 @@ struct Ready {
 impl Ready {
     fn add(&mut self, response: Response, header: &Header, out: &mut Segments) {
         self.events += response.events_len();
-        if response.defers_prevs() {
+        if response.is_deferred() {
             self.large = Some(Box::new(response));
             return;
         }
@@ -413,7 +414,7 @@ fn write_ready(
 mod tests {
     use super::*;
     use quorate_store::event::{Event, EventBatch, EventKind};
-    use quorate_store::watch::{History, HistoryError, Hub, Options, Replay};
+    use quorate_store::watch::{History, HistoryError, Hub, Options, ReadLimits, Replay};
     use quorate_types::proto::mvccpb::KeyValue;
     use quorate_types::{KeyRange, Revision};
 
@@ -429,7 +430,7 @@ mod tests {
             -1
         }
 
-        fn read(&self, _: &KeyRange, _: Revision, _: usize, _: usize) -> Result<Replay, HistoryError> {
+        fn read(&self, _: &KeyRange, _: Revision, _: ReadLimits) -> Result<Replay, HistoryError> {
             unreachable!("no watcher is behind")
         }
 

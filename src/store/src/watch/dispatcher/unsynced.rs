@@ -5,6 +5,7 @@
 //! If many groups wait, as after a restart of their clients, one *sweep* of history serves them all. It begins with the
 //! oldest, takes the others along as it reaches them, and begins again when it has passed the last. So new watchers of old
 //! revisions can't hold it back. Between its slices, the history reader serves the other groups one at a time.
+//! It also does so at a transaction that is too large for a sweep, because each group's part of it may be small.
 
 use super::super::catch_up::{Job, Reply, SWEEP_REVISIONS, Scope, Slice};
 use super::super::history::HistoryError;
@@ -52,6 +53,8 @@ pub(super) struct Unsynced {
     /// How many cohorts of all lines watch a range.
     ranges: usize,
     sweep: Sweep,
+    /// The last transaction that was too large for a sweep.
+    unswept: Option<Revision>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,11 +104,12 @@ impl Unsynced {
             .for_history
             .iter()
             .copied()
+            .filter(|next| Some(*next) != self.unswept)
             .min_by_key(|next| (*next < position, *next))?;
         let mut taken = Vec::new();
         self.for_history.retain(|next| {
             // The slice takes along the watchers that it can reach.
-            let is_near = (0..SWEEP_REVISIONS as i64).contains(&(next.0 - from.0));
+            let is_near = (0..SWEEP_REVISIONS as i64).contains(&(next.0 - from.0)) && Some(*next) != self.unswept;
             if is_near {
                 taken.extend(self.lines.remove_entry(next));
             }
@@ -347,9 +351,25 @@ impl Dispatcher {
         match result {
             // History has not reached what was published.
             Ok(slice) if slice.through < from => self.retry_later(members),
+            Ok(slice) if is_sweep && slice.unread_events > 0 => {
+                self.queued.unswept = Some(from);
+                for ticket in members {
+                    if self.watchers.redeem(ticket).is_some() {
+                        self.queue(ticket.at);
+                    }
+                }
+            }
             Ok(slice) if is_sweep => self.deliver_by_group(members, slice),
-            Ok(Slice { changes, through }) => {
-                let chunk = Chunk::new(changes).map(Arc::new);
+            Ok(Slice {
+                changes,
+                through,
+                unread_events,
+            }) => {
+                let chunk = match unread_events {
+                    0 => Chunk::new(changes),
+                    events => Some(Chunk::unread(through, events)),
+                };
+                let chunk = chunk.map(Arc::new);
                 for ticket in members {
                     self.advance(ticket, chunk.as_slice(), through);
                 }
@@ -380,7 +400,7 @@ impl Dispatcher {
 
     /// Delivers a slice of the sweep: each member gets those of its group.
     fn deliver_by_group(&mut self, members: Vec<Ticket>, slice: Slice) {
-        let Slice { changes, through } = slice;
+        let Slice { changes, through, .. } = slice;
         let mut touched = Vec::new();
         for change in &changes {
             self.index.gather(change.key(), &mut touched, || Arc::clone(change));

@@ -491,7 +491,7 @@ fn a_transaction_whose_previous_values_exceed_the_memory_defers_them() {
         let of = |id| got.iter().filter(move |response| response.watch_id == id);
         let events = |id| of(id).map(|response| response.events_len()).sum::<usize>();
         assert_eq!([0, 1, 2].map(events), [101, 101, 1]);
-        let deferring = got.iter().filter(|response| response.defers_prevs());
+        let deferring = got.iter().filter(|response| response.is_deferred());
         let deferring = deferring.map(|response| (response.watch_id, response.revision.0, response.events_len()));
         assert_eq!(Vec::from_iter(deferring), [(0, 7, 60)]);
         assert!(!got.iter().any(|response| response.canceled));

@@ -1,7 +1,7 @@
 //! An in-memory store that keeps everything, and helpers that collect what a client receives.
 
 use super::super::{
-    Header, History, HistoryError, Hub, Options, Peeked, Replay, Response, Segments, Stepper, WatchStream,
+    Header, History, HistoryError, Hub, Options, Peeked, ReadLimits, Replay, Response, Segments, Stepper, WatchStream,
 };
 use crate::command::{AUTH_KNOWN, Principal};
 use crate::event::{Event, EventBatch, EventKind};
@@ -227,13 +227,7 @@ impl History for FakeHistory {
         self.state.lock().compacted
     }
 
-    fn read(
-        &self,
-        range: &KeyRange,
-        from: Revision,
-        batches_max: usize,
-        bytes_max: usize,
-    ) -> Result<Replay, HistoryError> {
+    fn read(&self, range: &KeyRange, from: Revision, limits: ReadLimits) -> Result<Replay, HistoryError> {
         let mut state = self.state.lock();
         state.reads += 1;
         state.fault()?;
@@ -262,13 +256,21 @@ impl History for FakeHistory {
                 revision: batch.revision,
                 events,
             });
-            if batches.len() == batches_max || bytes >= bytes_max {
+            if batches.len() == limits.batches_max || bytes >= limits.bytes_max {
                 let through = batch.revision;
-                return Ok(Replay { batches, through });
+                return Ok(Replay {
+                    batches,
+                    through,
+                    unread_events: 0,
+                });
             }
         }
         let through = Revision(last.max(from.0 - 1));
-        Ok(Replay { batches, through })
+        Ok(Replay {
+            batches,
+            through,
+            unread_events: 0,
+        })
     }
 
     fn pair_at(&self, key: &[u8], mod_revision: Revision) -> Result<Option<mvccpb::KeyValue>, HistoryError> {
