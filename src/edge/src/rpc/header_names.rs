@@ -12,5 +12,7 @@ pub(super) static TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// The first value of a header. A call has so few headers that comparing them all takes less time than hashing the name.
 pub(super) fn find<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
-    headers.iter().find_map(|(known, value)| (known == name).then_some(value))
+    headers
+        .iter()
+        .find_map(|(known, value)| (known == name).then_some(value))
 }
