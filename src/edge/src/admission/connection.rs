@@ -47,6 +47,8 @@ pub struct Connection {
     pub(super) waiting: AtomicUsize,
     /// Large parts of responses that the client has not read.
     unsent: AtomicUsize,
+    /// Those of them that have their memory from [`Connection::reserve_response`].
+    reserved: AtomicUsize,
     active_millis: AtomicU64,
     /// Whether its last request was refused for lack of memory.
     pub(super) is_refused: AtomicBool,
@@ -96,6 +98,7 @@ impl Admission {
             long_lived: AtomicUsize::new(0),
             waiting: AtomicUsize::new(0),
             unsent: AtomicUsize::new(0),
+            reserved: AtomicUsize::new(0),
             active_millis: AtomicU64::new(self.now_millis()),
             is_refused: AtomicBool::new(false),
             charges: Mutex::new(vec![charge]),
@@ -115,11 +118,11 @@ impl Admission {
         searched > 0 && self.now_millis() < searched + 1000
     }
 
-    /// Returns whether there were any.
-    fn evict_stalled(&self) -> bool {
-        self.evict_oldest(&self.connections.next_stall_search_millis, Connection::is_stalled)
+    fn evict_stalled(&self) {
+        self.evict_oldest(&self.connections.next_stall_search_millis, Connection::is_stalled);
     }
 
+    /// Returns whether there were any.
     fn evict_oldest(&self, next_search: &AtomicU64, may: impl Fn(&Connection, u64) -> bool) -> bool {
         let now = self.now_millis();
         if !is_due(next_search, now, EVICTION_INTERVAL.as_millis() as u64) {
@@ -251,9 +254,14 @@ impl Connection {
         loop {
             if let Ok(permit) = timeout(Duration::from_millis(STALLED_MILLIS / 4), &mut acquire).await {
                 let connection = Arc::clone(self);
-                return ResponseMemory { connection, permit };
+                return ResponseMemory {
+                    connection,
+                    _permit: permit,
+                };
             }
-            if self.admission.evict_stalled() {
+            let next_search = &self.admission.connections.next_stall_search_millis;
+            let is_in_the_way = |other: &Self, now| other.reserved.load(Relaxed) > 0 && other.is_stalled(now);
+            if self.admission.evict_oldest(next_search, is_in_the_way) {
                 responses.report_stall();
             }
         }
@@ -262,10 +270,11 @@ impl Connection {
     /// Produces a piece of a long response once there is memory for it, and counts it until the client has read it.
     ///
     /// A crowd gets its requests admitted before any piece exists. So pieces beyond their share wait for room in the
-    /// process, and evict the clients that hold theirs and do not read.
+    /// process, and evict the clients that hold theirs and do not read. `waits` is called again and again meanwhile.
     pub(crate) async fn produce_piece<E>(
         self: &Arc<Self>,
         produce: impl Future<Output = Result<Bytes, E>>,
+        waits: impl Fn(),
     ) -> Result<Bytes, E> {
         let admission = &self.admission;
         let [memory, _future] = loop {
@@ -278,6 +287,7 @@ impl Connection {
                 break charges;
             }
             drop(charges);
+            waits();
             admission.evict_stalled();
             sleep(EVICTION_INTERVAL).await;
         };
@@ -304,13 +314,23 @@ impl Drop for Connection {
 /// Memory for a part of a response.
 pub struct ResponseMemory {
     connection: Arc<Connection>,
-    permit: Charge,
+    _permit: Charge,
 }
 
 impl ResponseMemory {
     /// The returned bytes hold the memory until they are written.
     pub fn attach(self, part: Vec<u8>) -> Bytes {
-        self.connection.unsent(part.into(), self.permit)
+        self.connection.reserved.fetch_add(1, Relaxed);
+        let connection = Arc::clone(&self.connection);
+        connection.unsent(part.into(), Attached(self))
+    }
+}
+
+struct Attached(ResponseMemory);
+
+impl Drop for Attached {
+    fn drop(&mut self) {
+        self.0.connection.reserved.fetch_sub(1, Relaxed);
     }
 }
 

@@ -182,6 +182,9 @@ async fn a_client_that_reads_nothing_is_evicted_when_others_wait() {
     let slow = user(&admission).await;
     let other = user(&admission).await;
     let unread = slow.connection().reserve_response(4 * MIB).await.attach(vec![0]);
+    let paused = user(&admission).await;
+    let piece = std::future::ready(Ok::<_, ()>(bytes::Bytes::from(vec![0])));
+    let _piece = paused.connection().produce_piece(piece, || ()).await;
     let waiting = tokio::spawn(async move { drop(other.connection().reserve_response(MIB).await) });
     for _ in 0..10 {
         sleep(Duration::from_secs(1)).await;
@@ -190,6 +193,7 @@ async fn a_client_that_reads_nothing_is_evicted_when_others_wait() {
     assert!(!is_evicted(slow.connection()).await, "it reads");
     sleep(Duration::from_secs(3)).await;
     assert!(is_evicted(slow.connection()).await);
+    assert!(!is_evicted(paused.connection()).await, "it holds other memory");
     drop(unread);
     waiting.await.unwrap();
 }

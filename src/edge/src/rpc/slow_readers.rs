@@ -85,6 +85,13 @@ impl Pace {
         self.sent += bytes as u64;
     }
 
+    /// Notes that the member holds the response up, and not its client. Otherwise it would be revoked as stalled.
+    pub(crate) fn excuse(&self) {
+        if let Some(revoked) = &self.revoked {
+            revoked.steps.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Runs one step of sending. Fails if the client takes too long for this step, or is too slow on average.
     pub async fn keep<T>(&self, step: impl Future<Output = T>) -> Result<T, Status> {
         let too_slow = |_| Status::new(Code::DeadlineExceeded, "the response was read too slowly");

@@ -289,7 +289,7 @@ async fn send_body(
     let mut left = total;
     let mut pace = Pace::new(conn.pace).revocable(body.revocation());
     loop {
-        let piece = send_piece(conn, stream, &mut *body, total, left);
+        let piece = send_piece(conn, stream, &mut *body, &pace, total, left);
         let after = pace.keep(piece).await;
         let after = after.map_err(|ended| match ended.code {
             Code::Unavailable => SendError::Revoked,
@@ -309,6 +309,7 @@ async fn send_piece(
     conn: &ConnectionState,
     stream: &mut SendStream<Payload>,
     body: &mut dyn ReplyBody,
+    pace: &Pace,
     total: usize,
     left: usize,
 ) -> Result<usize, SendError> {
@@ -330,7 +331,7 @@ async fn send_piece(
         }
     };
     // Boxed, because the future of each call would have room for it.
-    let piece = Box::pin(conn.admitted.produce_piece(produce)).await?;
+    let piece = Box::pin(conn.admitted.produce_piece(produce, || pace.excuse())).await?;
     let after = left.checked_sub(piece.len()).ok_or(SendError::Body(Code::Internal))?;
     let payload = if left == total {
         Payload::first_piece(total, piece).map_err(|_| SendError::Body(Code::Internal))?

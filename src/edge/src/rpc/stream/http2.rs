@@ -92,7 +92,8 @@ impl Sink {
         while left > 0 {
             pace.keep(self.ready()).await??;
             let produce = async { body.next().await.ok_or_else(mismatched)? };
-            let piece = self.conn.admitted.produce_piece(produce).await?;
+            let piece = self.conn.admitted.produce_piece(produce, || pace.excuse());
+            let piece = pace.keep(piece).await??;
             let len = piece.len();
             left = left.checked_sub(len).ok_or_else(mismatched)?;
             pace.keep(self.send_part(Payload::bytes(piece), left > 0)).await??;
