@@ -57,8 +57,8 @@ impl Store {
     /// The messages of a [deferred](Response::is_deferred) response. If the client accepts fragments, each stays below
     /// `fragment_bytes` if possible. Reads the rows of the transaction, but no value.
     ///
-    /// `None` if compaction has taken the events, or previous pairs that their watcher is owed. The caller must then
-    /// [withhold](crate::watch::WatchStream::withhold) the response.
+    /// `None` if compaction has taken the events, or previous pairs that their watcher is owed, or if one of the values
+    /// is lost for good. The caller must then [withhold](crate::watch::WatchStream::withhold) the response.
     pub fn watch_messages(
         &self,
         response: &Response,
@@ -105,7 +105,11 @@ impl Store {
         if !pieces.is_empty() {
             messages.push(message(pieces, false));
         }
-        Ok((!is_overtaken).then_some(messages))
+        // A message that failed halfway would make its client resume at the same revision, again and again.
+        let is_lost = |piece: &EventsPiece| piece.encode().is_err_and(|error| self.is_lost_for_good(&error));
+        let mut pieces = messages.iter().flat_map(|message| &message.pieces);
+        let is_withheld = is_overtaken || source.shared.backend.is_damage_final() && pieces.any(is_lost);
+        Ok((!is_withheld).then_some(messages))
     }
 }
 
