@@ -98,7 +98,8 @@ impl Repack {
             // The lowest name that follows.
             self.table.push(0);
         }
-        let has_gaps = walk.gap_bytes as u64 > walk.leaf_bytes as u64 / GAPS_PART;
+        let gain = walk.gap_bytes.saturating_sub(walk.padding_bytes);
+        let has_gaps = gain as u64 > walk.leaf_bytes as u64 / GAPS_PART;
         Ok(Some(Slice {
             table: table.name,
             after,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::backend::disk::Disk;
-use quorate_store::backend::{Backend, Change, Options, Row, RowId};
+use quorate_store::backend::{Backend, Change, Options, Record, Row, RowId, SystemTable};
 use quorate_store::testing::{ALL_CASES, MemDisk, Replay, Rng};
 
 use crate::kit::backend_model::{State, Writer, open, options};
@@ -206,6 +206,25 @@ fn a_full_volume_gets_the_gaps_within_pages_back() {
         });
         assert_eq!(file.backend.committed_bytes(), 0);
     }
+}
+
+/// Each of them leaves a gap and some holes in its leaf. A copy would have the same gap, and zeros for the holes.
+#[test]
+fn a_repack_leaves_long_rows_alone() {
+    let mut file = Filled::with_gaps(10, 1500);
+    let long = Record::Bytes(Rng(1).bytes(17_000).into());
+    let record = |number: u64| (SystemTable::V2, number.to_string().into(), Some(long.clone()));
+    file.commit(Change {
+        system: (0..200).map(record).collect(),
+        ..Change::default()
+    });
+    file.take_half_of_reserve();
+    let closed = file.backend.sizes().in_use_bytes / 8 * 9 + 200 * 4096;
+    wait_for("the gaps to close", || file.disk.allocated().unwrap() <= closed);
+    // Each commit is followed by a slice, so the pass has ended after these.
+    (0..50).for_each(|_| file.commit(Change::default()));
+    assert!(file.disk.allocated().unwrap() <= closed);
+    file.state.compare(&file.backend.view().unwrap()).unwrap();
 }
 
 #[test]

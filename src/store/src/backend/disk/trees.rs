@@ -61,6 +61,8 @@ pub(in crate::backend) struct Walk {
     /// The size of the leaves that it has read, and the gaps in them.
     pub leaf_bytes: usize,
     pub gap_bytes: usize,
+    /// The unused pages of large leaves. They are holes, but those of a copy may not be.
+    pub padding_bytes: usize,
 }
 
 /// The caller must hold a read transaction from before [`Trees::read`], or redb may reuse the pages.
@@ -151,7 +153,13 @@ impl<'d> Trees<'d> {
         };
         if bytes[0] == LEAF {
             walk.leaf_bytes += node.len;
-            walk.gap_bytes += gap_bytes(&bytes, key_len).unwrap_or(0);
+            let unused = node.len.saturating_sub(used_bytes(&bytes, key_len).unwrap_or(node.len));
+            if node.len > PAGE as usize {
+                // Such a leaf has one long row, so no rewrite closes its gap.
+                walk.padding_bytes += unused - unused % PAGE as usize;
+            } else if unused >= GAP_BYTES_MIN {
+                walk.gap_bytes += unused;
+            }
         }
         for (child, last_key) in self.children(&bytes, key_len)? {
             if last_key
@@ -277,11 +285,10 @@ pub(super) fn commit_slot(header: &[u8]) -> usize {
     usize::from(header[FLAGS] & 1)
 }
 
-/// The unused bytes in the last page of a leaf's rows. Any further pages are holes.
-fn gap_bytes(leaf: &[u8], key_len: Option<usize>) -> Option<usize> {
+/// Where the rows of a leaf end.
+fn used_bytes(leaf: &[u8], key_len: Option<usize>) -> Option<usize> {
     let ends = count_of(leaf) * if key_len.is_some() { 1 } else { 2 };
-    let used = u32_at(leaf, 4 * ends)?;
-    Some(used.next_multiple_of(PAGE as usize) - used).filter(|gap| *gap >= GAP_BYTES_MIN)
+    u32_at(leaf, 4 * ends)
 }
 
 /// The keys and values of a leaf whose values differ in length. `None` for any other bytes.
