@@ -65,7 +65,8 @@ pub async fn when_needed(member: Arc<Member>) {
         sleep(2 * CHECK_INTERVAL).await;
         let quota = member.limits.quota_bytes;
         // A member whose writes depend on the copy does not wait for its turn.
-        if !quota.is_some_and(|quota| member.should_compress(quota)) {
+        let compresses = quota.is_some_and(|quota| member.should_compress(quota));
+        if !compresses {
             if !should_shrink() {
                 continue;
             }
@@ -88,7 +89,7 @@ pub async fn when_needed(member: Arc<Member>) {
         // The health service keeps reporting "serving", because all members may defragment within seconds of each other.
         let has_succeeded = run(&member, true).await.is_ok();
         let has_failed = &member.reclaimer.compression.has_failed;
-        has_failed.store(!has_succeeded, Ordering::Relaxed);
+        has_failed.store(compresses && !has_succeeded, Ordering::Relaxed);
         let cooldown = begun.elapsed() * COOLDOWN_FACTOR;
         let rest = if has_succeeded {
             retry_interval = Duration::ZERO;

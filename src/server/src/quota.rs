@@ -67,7 +67,8 @@ impl Member {
         let settled_by = Instant::now() + QUEUED_WAIT_MAX;
         let is_nospace = |alarm: &AlarmMember| alarm.alarm() == AlarmType::Nospace;
         // With frequent compactions, some rows are always about to be removed. So later compactions don't count.
-        let catch_up = || self.wait_for_compaction(self.store.compacted());
+        // The revision is read at the first poll, which comes after the member's own compactions.
+        let catch_up = || async { self.wait_for_compaction(self.store.compacted()).await };
         let mut catching_up = pin!(catch_up());
         let mut has_caught_up = false;
         let demand = Demand {
