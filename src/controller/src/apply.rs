@@ -178,12 +178,16 @@ pub async fn statefulset(
     Ok(namespace.apply(&desired).await?)
 }
 
-/// See [`names::PEAK_REPLICAS`]. A StatefulSet of an earlier release lacks the annotation, and counts with its own
-/// replicas.
+/// See [`names::PEAK_REPLICAS`].
 pub fn peak_replicas(owner: &QuorateCluster, set: Option<&StatefulSet>) -> u32 {
-    let own = || set?.spec.as_ref()?.replicas.map(i32::unsigned_abs);
-    let before = set.and_then(|set| number(set, names::PEAK_REPLICAS)).or_else(own);
-    replicas(owner).max(before.unwrap_or_default())
+    replicas(owner).max(set.map_or(0, applied_peak_replicas))
+}
+
+/// Leaves out a number that the controller has not accepted. A StatefulSet of an earlier release lacks the annotation, and
+/// counts with its own replicas.
+pub fn applied_peak_replicas(set: &StatefulSet) -> u32 {
+    let own = || set.spec.as_ref()?.replicas.map(i32::unsigned_abs);
+    number(set, names::PEAK_REPLICAS).or_else(own).unwrap_or_default()
 }
 
 fn live(owner: &QuorateCluster, set: Option<&StatefulSet>, founders: u32, defaults: &Defaults) -> LiveFields {

@@ -10,14 +10,14 @@
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Client, Resource as _, ResourceExt as _};
 use serde_json::json;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::crd::{OnDelete, QuorateCluster, TlsMode};
-use crate::kubernetes::{Error, Namespace, Object, or_default};
+use crate::kubernetes::{Error, ErrorKind, Namespace, Object, or_default};
 use crate::objects::names;
 use crate::observe::resources;
 use crate::reconcile::retention;
@@ -85,7 +85,10 @@ pub async fn finalize(namespace: &Namespace, owner: &QuorateCluster, volumes: Op
     if has_finalizer(owner, FINALIZER) && deletes(owner) && !has_finalizer(owner, "orphan") {
         let name = owner.name_any();
         let set = namespace.get::<StatefulSet>(&name).await?;
-        if let Some(used) = used_claims(owner, set.as_ref()) {
+        // The user may have deleted an orphaned StatefulSet since, but this ConfigMap still tells.
+        let founders = namespace.get::<ConfigMap>(&names::founders_map(&name)).await?;
+        let is_orphaned = set.is_none() && founders.is_some_and(|map| map.owner_references().is_empty());
+        if let Some(used) = used_claims(owner, set.as_ref()).filter(|_| !is_orphaned) {
             // It could still create claims.
             if let Some(set) = set.filter(|set| set.metadata.deletion_timestamp.is_none()) {
                 set_finalizer(namespace, owner, Some(used)).await?;
@@ -99,7 +102,13 @@ pub async fn finalize(namespace: &Namespace, owner: &QuorateCluster, volumes: Op
             };
             let mut claims = namespace.list("", is_used).await?;
             if let Some(client) = volumes {
-                retention::release_all(client, owner, &claims).await?;
+                match retention::release_all(client, owner, &claims).await {
+                    // A policy of the platform must not hold up the deletion for ever.
+                    Err(error) if matches!(error.kind, ErrorKind::Forbidden | ErrorKind::Invalid) => {
+                        warn!(namespace = %namespace.name, cluster = %name, %error, "could not release volumes");
+                    }
+                    released => released?,
+                }
             }
             own(namespace, owner, &mut claims).await?;
         }
@@ -137,7 +146,7 @@ fn deletes(owner: &QuorateCluster) -> bool {
 fn used_claims(owner: &QuorateCluster, set: Option<&StatefulSet>) -> Option<u32> {
     let uid = owner.metadata.uid.as_deref()?;
     if let Some(set) = set {
-        return (resources::owner(set) == Some(uid)).then(|| apply::peak_replicas(owner, Some(set)));
+        return (resources::owner(set) == Some(uid)).then(|| apply::applied_peak_replicas(set));
     }
     // An export of the cluster brings the annotation along.
     let (noted_uid, number) = owner.annotations().get(names::USED_CLAIMS)?.split_once('/')?;

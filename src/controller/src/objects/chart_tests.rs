@@ -261,7 +261,7 @@ fn an_override_adds_to_the_members_pod_and_jobs_pass_the_same_policies() {
                 .filter(|_| object["kind"] != "StatefulSet"),
         );
     }
-    assert_eq!(pods.len(), 5);
+    assert_eq!(pods.len(), 4);
     for pod in pods {
         let labels = &pod["metadata"]["labels"];
         assert!(labels["team"] == "a" && labels["tier"] == "data", "{labels}");

@@ -19,6 +19,7 @@ use tracing::info;
 use crate::crd::QuorateCluster;
 use crate::facts::World;
 use crate::kubernetes::{Error, with_timeout};
+use crate::layout;
 use crate::objects::names;
 use crate::observe::Resources;
 use crate::plan;
@@ -133,9 +134,14 @@ pub(crate) async fn release_all(
     let api = Api::<PersistentVolume>::all(client.clone());
     // A history begins with the uid of its cluster.
     let own = format!("{}/", owner.uid().unwrap_or_default());
-    for volume in list_retained(&api, &owner.namespace().unwrap_or_default(), &owner.name_any()).await? {
+    let name = owner.name_any();
+    for volume in list_retained(&api, &owner.namespace().unwrap_or_default(), &name).await? {
+        // It keeps its labels and its history if the user gives it to another claim.
+        let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+        let claim = claim.filter(|claim| claim.namespace == owner.metadata.namespace);
+        let ordinal = claim.and_then(|claim| layout::ordinal("data-", &name, claim.name.as_ref()?));
         let history = volume.annotations().get(names::HISTORY);
-        let had_member = history.is_some_and(|history| history.starts_with(&own));
+        let had_member = ordinal.is_some() && history.is_some_and(|history| history.starts_with(&own));
         if had_member || claims.iter().any(|claim| is_bound_to(&volume, claim)) {
             release(&api, &volume).await?;
         }

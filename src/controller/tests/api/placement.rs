@@ -11,7 +11,7 @@ pub async fn with_volumes(replicas: u64, storage: Value) -> (Fixture, Running) {
     fixture.create_cluster(json!({ "replicas": replicas, "storage": storage }));
     for ordinal in 0..replicas {
         let claim = format!("data-kv-{ordinal}");
-        let reference = json!({ "name": claim, "uid": claim_uid(&fixture, &claim) });
+        let reference = json!({ "namespace": "prod", "name": claim, "uid": claim_uid(&fixture, &claim) });
         let spec = json!({ "persistentVolumeReclaimPolicy": "Delete", "claimRef": reference });
         let volume = json!({ "metadata": { "name": format!("pv-{ordinal}") }, "spec": spec });
         fixture.api.put("", VOLUMES, "kube", volume);
@@ -87,14 +87,30 @@ async fn volumes_that_are_to_go_with_their_cluster_are_retained_until_then() {
     earlier["metadata"]["annotations"]["quorate.io/history"] = "earlier/c1/a1".into();
     earlier["spec"]["claimRef"]["uid"] = "earlier".into();
     fixture.api.put("", VOLUMES, "kube", earlier);
+    let mut rescued = fixture.api.get(VOLUMES, "pv-0").unwrap();
+    rescued["metadata"]["name"] = "pv-8".into();
+    rescued["spec"]["claimRef"] = json!({ "namespace": "prod", "name": "data-kv2-0", "uid": "other" });
+    fixture.api.put("", VOLUMES, "kube", rescued);
     delete_claim(&fixture, 1);
     delete_claim(&fixture, 2);
     pass(120).await;
-    let policies = || [0, 1, 2, 9].map(|ordinal| policy(&fixture, ordinal));
-    assert_eq!(policies(), ["Retain"; 4]);
+    let policies = || [0, 1, 2, 8, 9].map(|ordinal| policy(&fixture, ordinal));
+    assert_eq!(policies(), ["Retain"; 5]);
     fixture.api.request_deletion("quorateclusters", "kv");
     pass(10).await;
-    assert_eq!(policies(), ["Delete", "Delete", "Delete", "Retain"]);
+    assert_eq!(policies(), ["Delete", "Delete", "Delete", "Retain", "Retain"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_release_holds_up_no_deletion() {
+    let (fixture, _controller) = with_volumes(1, json!({ "onDelete": "Delete" })).await;
+    fixture
+        .api
+        .faults(|call| (call.resource == VOLUMES && call.is_write()).then_some(Fault::Refused(422)));
+    fixture.api.request_deletion("quorateclusters", "kv");
+    pass(30).await;
+    assert!(fixture.api.get("quorateclusters", "kv").is_none());
+    assert_eq!(policy(&fixture, 0), "Retain");
 }
 
 #[tokio::test(start_paused = true)]

@@ -253,6 +253,35 @@ async fn delete_leaves_no_claim_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_orphaned_cluster_keeps_its_claims_although_its_stateful_set_is_gone() {
+    let (fixture, running) = Fixture::serving(3).await;
+    fixture.create_cluster(json!({ "storage": { "onDelete": "Delete" } }));
+    pass(60).await;
+    drop(running);
+    fixture.api.request_deletion("quorateclusters", "kv");
+    fixture.api.edit("configmaps", "kv-founders", "kube", |map| {
+        map["metadata"]["ownerReferences"] = json!([]);
+    });
+    fixture.api.remove("statefulsets", "kv");
+    let _controller = controller(&fixture.api, &fixture.pods, "b");
+    pass(120).await;
+    assert!(fixture.api.get("quorateclusters", "kv").is_none());
+    assert_eq!(fixture.api.all(CLAIMS).len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn delete_spares_the_claims_of_replicas_that_were_never_applied() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    put_claim(&fixture, "data-kv-4", json!({}));
+    fixture.create_cluster(json!({ "paused": true, "replicas": 5, "storage": { "onDelete": "Delete" } }));
+    pass(10).await;
+    fixture.api.request_deletion("quorateclusters", "kv");
+    pass(120).await;
+    assert!(fixture.api.get(CLAIMS, "data-kv-0").is_none());
+    assert!(fixture.api.get(CLAIMS, "data-kv-4").is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cluster_that_never_had_the_volumes_deletes_none() {
     let fixture = Fixture::new();
     put_claim(&fixture, "data-kv-0", json!({}));
