@@ -97,7 +97,9 @@ fn wait_for_rollout(world: &World, phase: TaskPhase) -> Option<Step> {
 /// tries it alone before the switch. If it fits on no Node, the next one gets the data.
 fn try_template(world: &World, restore: &Restore, status: &mut TaskStatus, first: Ordinal) -> Option<Step> {
     let mut pods = world.slots.values().filter_map(|slot| slot.pod.as_ref());
-    if matches!(world.table, Membership::Confirmed { .. }) || pods.all(|pod| pod.is_current || pod.is_down()) {
+    let is_placed = pod(world, first).is_some_and(|pod| pod.node.is_some() && !pod.is_stopping());
+    let is_tried = is_placed && pods.all(|pod| pod.is_current || pod.is_down());
+    if matches!(world.table, Membership::Confirmed { .. }) || is_tried {
         return None;
     }
     let text = format!(

@@ -179,6 +179,8 @@ fn without_a_quorum_a_restore_begins_with_a_pod_that_fits_with_the_newest_templa
     assert_eq!(chosen(&world), (Some(Ordinal(1)), None));
     world.pod(2).is_current = true;
     assert_eq!(chosen(&world), (Some(Ordinal(2)), None));
+    world.pod(1).is_current = true;
+    assert_eq!(chosen(&world), (Some(Ordinal(1)), None), "it was the last old pod");
 }
 
 #[test]
