@@ -20,7 +20,7 @@ fn main() -> ExitCode {
     // By default, a busy thread returns the memory that others have freed only after 10,000 slow allocations. Under a fast fill
     // that adds 14 MiB.
     mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, 1000);
-    // Rows are allocated on one thread and freed on another. `page_reclaim_on_free` would move their pages along, which saves
-    // 1 MiB but makes a put cost a tenth more CPU time.
+    // Rows are allocated on one thread and freed on another. `page_full_retain` and `page_reclaim_on_free` could move their
+    // pages along, which saves 1 MiB but makes a put cost about 5 % more CPU time.
     quorate_server::exec_named_program().unwrap_or_else(quorate_server::main)
 }
