@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt as _};
+use quorate_types::Lineage;
 use serde_json::{Value, json};
 use tracing::info;
 
@@ -20,7 +21,7 @@ use crate::crd::QuorateCluster;
 use crate::facts::World;
 use crate::kubernetes::{Error, with_timeout};
 use crate::layout;
-use crate::objects::names;
+use crate::objects::{binding, names};
 use crate::observe::Resources;
 use crate::plan;
 
@@ -68,6 +69,8 @@ impl Retention {
                     )
                     .await?;
                 }
+                // It may have writes that the recovery gave up in `previous/`, so the new history must not release it.
+                Some(_) if noted.is_some_and(|noted| is_superseded(noted, world)) => {}
                 Some(claim) if history_of(claim).is_some_and(|history| Some(history) != noted) => {
                     change(
                         &api,
@@ -161,6 +164,12 @@ async fn list_retained(
     );
     let params = ListParams::default().labels(&selector);
     Ok(with_timeout("list PersistentVolumes", api.list(&params)).await?.items)
+}
+
+/// Whether a recovery has ended this history, which ends with its lineage.
+fn is_superseded(history: &str, world: &World) -> bool {
+    let lineage = history.rsplit('/').next().and_then(binding::hexadecimal).map(Lineage);
+    world.tasks.binding.superseded.contains(&lineage.unwrap_or_default())
 }
 
 fn policy(volume: &PersistentVolume) -> Option<&str> {

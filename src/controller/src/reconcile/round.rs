@@ -96,13 +96,11 @@ impl Reconciler {
             }
         }
         self.conditions = self.all_conditions(resources, tasks, &world, &statuses, action.as_ref());
+        let has_tasks = !updates.is_empty() || resources.is_switching();
+        // A restore that stays in Git is stalled for good. It needs no fast rounds, and must hold up no move.
+        let is_busy = resources.is_switching() || updates.iter().any(|update| !update.progress.is_stalled());
         let is_only_crowded = |one: &ClusterCondition| (one.kind, one.reason) == (DEGRADED, Reason::QuorumOnOneNode);
-        if is_fresh
-            && action.is_none()
-            && updates.is_empty()
-            && !world.is_paused
-            && self.conditions.iter().any(is_only_crowded)
-        {
+        if is_fresh && action.is_none() && !is_busy && !world.is_paused && self.conditions.iter().any(is_only_crowded) {
             let client = &self.context.client;
             let requested = self
                 .spread
@@ -110,9 +108,6 @@ impl Reconciler {
                 .await;
             self.tolerate(requested);
         }
-        let has_tasks = !updates.is_empty() || resources.is_switching();
-        // A restore that stays in Git is stalled for good, and needs no fast rounds.
-        let is_busy = resources.is_switching() || updates.iter().any(|update| !update.progress.is_stalled());
         let done = match &action {
             Some(action) => {
                 let executor = Executor {

@@ -64,6 +64,27 @@ async fn only_the_history_that_a_volume_has_held_releases_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_volume_in_which_a_recovery_has_set_data_aside_is_not_released() {
+    for (superseded, expected) in [("a0", "Delete"), ("a1", "Retain")] {
+        let (fixture, _controller) = with_volumes(3, json!({})).await;
+        let set_lineage =
+            |lineage| (0..3).for_each(|ordinal| fixture.pods.set_lineage(&format!("kv-{ordinal}"), lineage));
+        set_lineage("a1");
+        pass(40).await;
+        fixture
+            .api
+            .edit("configmaps", "kv-cluster", "quorate-controller", |binding| {
+                binding["data"]["ETCD_SUPERSEDED_LINEAGES"] = superseded.into();
+            });
+        set_lineage("b2");
+        pass(40).await;
+        delete_claim(&fixture, 2);
+        pass(120).await;
+        assert_eq!(policy(&fixture, 2), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bound_volume_is_retained_again_and_a_refusal_stops_no_other_work() {
     let (fixture, _controller) = with_volumes(1, json!({})).await;
     fixture
@@ -142,6 +163,15 @@ async fn a_member_leaves_a_shared_node_once_another_can_take_it() {
     assert_eq!(fixture.condition("Ready")["reason"], "QuorumOnOneNode");
     assert_eq!(fixture.pods.changes(), [""; 0], "nothing would provide a new volume");
 
+    // A restore that stays in Git never ends.
+    let from = json!({ "backup": { "store": { "url": "s3://b/kv" } } });
+    fixture.create("QuorateRestore", "quoraterestores", "seed", json!({ "from": from }));
+    pass(10).await;
+    assert!(
+        fixture
+            .progress("quoraterestores", "seed")
+            .starts_with("ClusterHasData")
+    );
     let old = claim_uid(&fixture, "data-kv-2");
     fixture.api.edit(CLAIMS, "data-kv-2", "kube", |claim| {
         claim["metadata"]["annotations"]["volume.kubernetes.io/storage-provisioner"] = "driver".into();
