@@ -58,7 +58,20 @@ pub fn alerts(settings: &Settings) -> String {
     wait_backed_up(&release);
     s3.kill();
     release.put("state", "not saved");
-    expect(&["QuorateBackupBehind", "QuorateBackupFailing"], "alerts");
+    expect(
+        &["QuorateBackupBehind", "QuorateBackupFailing", "QuorateClusterDegraded"],
+        "alerts",
+    );
+    release.wait_status("NotBackedUp");
+    // So that the pending pod has to fire that alert again.
+    release.kubectl(&["delete", "quoratebackup/kv"]);
+    wait_for("the end of QuorateClusterDegraded", TIMEOUT, || {
+        let active = server.query(
+            r#"ALERTS{alertname="QuorateClusterDegraded",namespace="alerts"}"#,
+            now(),
+        );
+        active.is_empty().then_some(()).ok_or(format!("{active:?}"))
+    });
 
     let cordon = Cordon::all();
     release.kubectl(&["delete", "pod", "kv-2"]);

@@ -37,6 +37,8 @@ pub fn refound(settings: &Settings) -> String {
     release.wait_members(3, TIMEOUT);
     release.put("kept", "yes");
     for has_binding in [false, true] {
+        // The new kv-0 may share a Node. A loss during the move that follows would cost the quorum.
+        release.wait_healthy(3);
         controller::stop();
         release.uninstall();
         release.wait_pods(0);

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::backup::{back_up_continuously, wait_backed_up, with_secret};
 use super::logins::{CERTIFICATE, as_shop};
+use super::retention::{DeletingClass, volume_of, wait_retained};
 use crate::controller::{self, Replaced};
 use crate::release::{Release, TIMEOUT, finish_without_failure};
 use crate::servers::Server;
@@ -17,12 +18,31 @@ fn install_previous_controller(settings: &Settings) -> Replaced {
     replaced
 }
 
+/// One line for each object that an upgrade must keep, with its uid.
+fn objects(release: &Release) -> String {
+    let kinds = "statefulsets,deployments,services,configmaps,secrets,poddisruptionbudgets,persistentvolumeclaims";
+    let lines = r#"--output=jsonpath={range .items[*]}{.kind}/{.metadata.name} {.metadata.uid}{"\n"}{end}"#;
+    release.kubectl(&["get", kinds, lines])
+}
+
+/// Also waits until the new controller retains the volumes.
+fn assert_kept(release: &Release, before: &str) {
+    let now = objects(release);
+    let lost = Vec::from_iter(before.lines().filter(|object| !now.contains(object)));
+    assert!(lost.is_empty(), "the upgrade has deleted {lost:?}");
+    for pod in ["kv-0", "kv-1", "kv-2"] {
+        wait_retained(&volume_of(release, pod), true);
+    }
+}
+
 pub fn chart(settings: &Settings) -> String {
+    let _class = DeletingClass::begin();
     let _replaced = install_previous_controller(settings);
     let mut release = Release::install(&settings.previous(), "previous", &["image.tag=previous", "founders=1"]);
     release.wait_members(3, TIMEOUT);
     release.put("kept", "yes");
     let members = release.ids();
+    let before = objects(&release);
     let load = release.load_for_rollout();
 
     controller::deploy(settings, &[]);
@@ -32,6 +52,7 @@ pub fn chart(settings: &Settings) -> String {
     let load = finish_without_failure(load);
     release.assert_all_have(3, "kept", "yes");
     assert_eq!(release.ids(), members, "the members must be the same");
+    assert_kept(&release, &before);
 
     // The binding of the previous release must outlive the StatefulSet.
     release.uninstall();
@@ -41,6 +62,7 @@ pub fn chart(settings: &Settings) -> String {
 }
 
 pub fn object(settings: &Settings) -> String {
+    let _class = DeletingClass::begin();
     let _replaced = install_previous_controller(settings);
     let _s3 = Server::s3(settings);
     let mut spec = json!({ "replicas": 3, "clients": { "requireAuth": true } });
@@ -64,6 +86,7 @@ pub fn object(settings: &Settings) -> String {
     let credentials = user_secret();
     let members = release.ids();
     let starts = release.starts();
+    let before = objects(&release);
     let load = release.load_for_rollout();
 
     controller::deploy(settings, &[]);
@@ -83,6 +106,7 @@ pub fn object(settings: &Settings) -> String {
     let load = finish_without_failure(load);
 
     assert_eq!(release.ids(), members, "the members must be the same");
+    assert_kept(&release, &before);
     assert!(user_secret() == credentials, "the user's Secret must stay");
     let read = as_shop(&release, CERTIFICATE, "get /shop/kept --print-value-only");
     assert_eq!(read.unwrap(), "yes\n");

@@ -11,8 +11,9 @@ use crate::settings::Settings;
 
 pub fn majority(settings: &Settings) -> String {
     let release = Release::install(settings, "majority", &[]);
-    release.wait_status("AsWanted");
     let lose_two = |value| {
+        // A pod with a new volume may have joined the survivor on its Node. The controller then moves one of them.
+        release.wait_healthy(3);
         release.put("kept", value);
         release.assert_all_have(3, "kept", value);
         release.set_replicas(0);
@@ -49,7 +50,9 @@ pub fn majority(settings: &Settings) -> String {
 
 /// The second survivor has data that the recovered cluster does not accept.
 pub fn survivors(settings: &Settings) -> String {
-    let release = Release::of_object(settings, "survivors", &json!({ "replicas": 4 }));
+    // Otherwise the controller might move a survivor off a shared Node before its volume is checked.
+    let spec = json!({ "replicas": 4, "placement": { "spread": "None" } });
+    let release = Release::of_object(settings, "survivors", &spec);
     release.wait_status("AsWanted");
     release.put("kept", "yes");
     release.assert_all_have(4, "kept", "yes");

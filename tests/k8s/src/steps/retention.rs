@@ -1,5 +1,7 @@
 //! Volumes whose class deletes them with their claims.
 
+use serde_json::json;
+
 use crate::kubectl::{get, kubectl, wait_for};
 use crate::release::{Release, TIMEOUT, name_of};
 use crate::settings::Settings;
@@ -26,7 +28,9 @@ impl DeletingClass {
 
 impl Drop for DeletingClass {
     fn drop(&mut self) {
-        self.patch(r#"{"metadata": {"labels": null}, "spec": {"persistentVolumeReclaimPolicy": "Retain"}}"#);
+        // The next step would take the annotation for the controller's.
+        let metadata = json!({ "labels": null, "annotations": { "quorate.io/history": null } });
+        self.patch(&json!({ "metadata": metadata, "spec": { "persistentVolumeReclaimPolicy": "Retain" } }).to_string());
     }
 }
 

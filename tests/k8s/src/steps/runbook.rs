@@ -55,7 +55,8 @@ pub fn cluster(settings: &Settings) -> String {
 pub fn crowded(settings: &Settings) -> String {
     kubectl(&["cordon", "node2", "node3"]);
     let release = Release::install(settings, "crowded", &[]);
-    let placed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| release.wait_members(3, TIMEOUT)));
+    // With a single Node, the cluster is as wanted.
+    let placed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| release.wait_healthy(3)));
     kubectl(&["uncordon", "node2", "node3"]);
     placed.unwrap();
     release.wait_warning("QuorumOnOneNode");

@@ -114,6 +114,12 @@ pub fn space(settings: &Settings) -> String {
     let put = |number: usize| release.exec(&format!("put {number} {value}"));
     assert!((0..40).any(|number| put(number).is_err_and(|error| error.contains("space exceeded"))));
     release.wait_status("NoSpace");
+    release.kubectl(&[
+        "wait",
+        "quoratecluster/kv",
+        "--for=condition=Ready=false",
+        "--timeout=30s",
+    ]);
     release.apply(&spec("local", "3Gi", "64Mi"));
     wait_for("writes to succeed again", TIMEOUT, || {
         put(0).map_err(|error| error[error.len() - 200..].to_owned())
