@@ -62,7 +62,7 @@ pub struct Limits {
     pub overhead_bytes: usize,
     /// Memory for request bodies.
     pub body_bytes: usize,
-    /// Memory for the text of large HTTP responses. The pieces of long gRPC responses always get as much.
+    /// Memory for the lines of the gateway's streams. The pieces of long responses always get as much.
     pub response_bytes: usize,
     /// Most elements in the repeated fields of one message, such as the operations of a transaction at all levels.
     pub elements_max: usize,
@@ -114,10 +114,12 @@ pub struct Admission {
     authenticated: Budgets,
     anonymous: Budgets,
     responses: Queue,
-    /// The pieces of long gRPC responses, until their clients have read them.
+    /// The pieces of long responses of gRPC and the gateway, until their clients have read them.
     pieces: Account,
     /// Those of them that are still being produced. It has no limit.
     future_pieces: Account,
+    /// Those that wait for memory. It has no limit.
+    waiting_pieces: Account,
     refusals: [AtomicU64; Cause::ALL.len()],
 }
 
@@ -166,6 +168,7 @@ impl Admission {
             responses: Queue::new(),
             pieces: Account::new(0),
             future_pieces: Account::new(usize::MAX),
+            waiting_pieces: Account::new(usize::MAX),
             refusals: Default::default(),
         };
         admission.resize(&limits);
@@ -192,7 +195,7 @@ impl Admission {
         [
             ("connections", self.overhead.used()),
             ("bodies", self.authenticated.body_bytes() + self.anonymous.body_bytes()),
-            ("responses", self.responses.account.used()),
+            ("responses", self.responses.account.used() + self.pieces.used()),
         ]
     }
 

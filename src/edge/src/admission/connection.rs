@@ -1,7 +1,8 @@
 //! Admitted connections, the responses that wait in them, and their eviction.
 //!
 //! When memory is short, two kinds of connections are closed: those without an open request, and those whose client has
-//! stopped reading a large response. Clients reconnect when they need to.
+//! stopped reading a large response. Clients reconnect when they need to. If the client still uses its connection, only
+//! the response that it does not read is ended.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -28,7 +29,9 @@ const BURST_BYTES: usize = 1 << 20;
 /// How long a connection must be idle, or its client must read nothing, before it can be evicted.
 const IDLE_MILLIS: u64 = 1000;
 const STALLED_MILLIS: u64 = 2000;
-/// The same after a refusal. It is short, because new connections wait behind a crowd that is being refused.
+/// How often a stalled response checks whether others need its memory.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The same as [`IDLE_MILLIS`] after a refusal. It is short, because new connections wait behind a crowd that is being refused.
 const REFUSED_MILLIS: u64 = 100;
 /// Time between two searches for connections to evict.
 pub(super) const EVICTION_INTERVAL: Duration = Duration::from_millis(25);
@@ -68,20 +71,16 @@ pub(super) struct Registry {
 impl Admission {
     /// Waits until there is memory for the connection of a client.
     pub async fn connect(self: &Arc<Self>) -> Arc<Connection> {
-        let connection = self.connection(self.charge_when_free(CONNECTION_BYTES, Priority::Connection).await);
-        let registered = Arc::downgrade(&connection);
-        self.connections.by_id.lock().insert(connection.id, registered);
-        connection
-    }
-
-    pub(super) async fn charge_when_free(&self, bytes: usize, priority: Priority) -> Charge {
-        loop {
-            if let Some(charge) = self.try_charge(bytes, priority) {
-                return charge;
+        let connection = loop {
+            if let Some(charge) = self.try_charge(CONNECTION_BYTES, Priority::Connection) {
+                break self.connection(charge);
             }
             self.evict();
             sleep(EVICTION_INTERVAL).await;
-        }
+        };
+        let registered = Arc::downgrade(&connection);
+        self.connections.by_id.lock().insert(connection.id, registered);
+        connection
     }
 
     /// Admits a connection to the peer port. It never waits and is never evicted, because clients must not stop
@@ -108,7 +107,7 @@ impl Admission {
 
     /// Closes stalled connections, and those that have been idle for longest.
     pub(super) fn evict(&self) {
-        self.evict_stalled();
+        self.evict_oldest(&self.connections.next_stall_search_millis, Connection::is_stalled);
         self.evict_oldest(&self.connections.next_idle_search_millis, Connection::is_idle);
     }
 
@@ -118,8 +117,10 @@ impl Admission {
         searched > 0 && self.now_millis() < searched + 1000
     }
 
-    fn evict_stalled(&self) {
-        self.evict_oldest(&self.connections.next_stall_search_millis, Connection::is_stalled);
+    /// Closes the stalled connections that hold what a response waits for. Returns whether there were any.
+    fn evict_for_response(&self) -> bool {
+        let may = |connection: &Connection, now| connection.is_stalled(now) && connection.is_in_the_way();
+        self.evict_oldest(&self.connections.next_stall_search_millis, may)
     }
 
     /// Returns whether there were any.
@@ -184,6 +185,29 @@ impl Connection {
         self.unsent.load(Relaxed) > 0 && self.active_millis.load(Relaxed) + STALLED_MILLIS <= now_millis
     }
 
+    /// Whether responses wait for the memory that this connection holds.
+    fn is_in_the_way(&self) -> bool {
+        self.unsent.load(Relaxed) > 0 && self.admission.waiting_pieces.used() > 0
+            || self.reserved.load(Relaxed) > 0 && self.admission.responses.account.has_waiters()
+    }
+
+    /// Waits until the client has `room` for more of one of its responses. `None`: that response has stalled and others
+    /// need its memory, so it must end.
+    pub(crate) async fn await_client<T>(&self, room: impl Future<Output = T>) -> Option<T> {
+        let in_the_way = async {
+            sleep(Duration::from_millis(STALLED_MILLIS)).await;
+            while !self.is_in_the_way() {
+                sleep(STALL_CHECK_INTERVAL).await;
+            }
+            self.admission.refuse(Cause::Evicted);
+        };
+        tokio::select! {
+            biased;
+            room = room => Some(room),
+            () = in_the_way => None,
+        }
+    }
+
     /// Whether the client would get a slot for a new connection. If not, it keeps this one when it is turned away: the other
     /// members are probably as crowded, so it would be locked out of all.
     pub(crate) fn is_replaceable(&self) -> bool {
@@ -235,7 +259,7 @@ impl Connection {
 
     /// Counts a part of a response that already exists, until the client has read it.
     pub(crate) fn track_response(self: &Arc<Self>, part: Bytes) -> Result<Bytes, Refusal> {
-        // A shared part is an event for many clients, or has its memory from `reserve_response`.
+        // A shared part is an event for many clients, or was counted when it was produced.
         if part.len() < SMALL_PART_BYTES || !part.is_unique() {
             return Ok(part);
         }
@@ -259,9 +283,7 @@ impl Connection {
                     _permit: permit,
                 };
             }
-            let next_search = &self.admission.connections.next_stall_search_millis;
-            let is_in_the_way = |other: &Self, now| other.reserved.load(Relaxed) > 0 && other.is_stalled(now);
-            if self.admission.evict_oldest(next_search, is_in_the_way) {
+            if self.admission.evict_for_response() {
                 responses.report_stall();
             }
         }
@@ -271,27 +293,32 @@ impl Connection {
     ///
     /// A crowd gets its requests admitted before any piece exists. So pieces beyond their share wait for room in the
     /// process, and evict the clients that hold theirs and do not read. `waits` is called again and again meanwhile.
-    pub(crate) async fn produce_piece<E>(
+    pub async fn produce_piece<E>(
         self: &Arc<Self>,
         produce: impl Future<Output = Result<Bytes, E>>,
         waits: impl Fn(),
     ) -> Result<Bytes, E> {
         let admission = &self.admission;
-        let [memory, _future] = loop {
+        let mut waiting = None;
+        let _estimates = loop {
             let accounts = [&admission.pieces, &admission.future_pieces];
             let charges = accounts.map(|account| account.force(ORDINARY_PART_BYTES));
             let future_bytes = admission.future_pieces.used();
             if admission.pieces.used() <= admission.pieces.limit().max(ORDINARY_PART_BYTES)
-                || admission.overhead.process_has_room(future_bytes, Priority::LongLived)
+                || admission.overhead.has_room_for_pieces(future_bytes)
             {
                 break charges;
             }
             drop(charges);
+            waiting.get_or_insert_with(|| admission.waiting_pieces.force(ORDINARY_PART_BYTES));
             waits();
-            admission.evict_stalled();
+            admission.evict_for_response();
             sleep(EVICTION_INTERVAL).await;
         };
-        Ok(self.unsent(produce.await?, memory))
+        drop(waiting);
+        let piece = produce.await?;
+        let memory = admission.pieces.force(piece.len());
+        Ok(self.unsent(piece, memory))
     }
 
     fn unsent(self: &Arc<Self>, part: Bytes, memory: impl Send + 'static) -> Bytes {

@@ -17,6 +17,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 /// the rest of a small limit within one interval.
 const SAMPLE_BYTES_DIVISOR: u64 = 128;
 
+/// What pieces beyond their share leave of the process. In a small one, a quarter would not hold the other shares.
+const SPARE_BYTES_MIN: u64 = 24 << 20;
+
 /// Charges of a lower priority are refused earlier, so that a full member still accepts and serves short requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
@@ -95,9 +98,18 @@ impl Overhead {
     }
 
     pub fn process_has_room(&self, bytes: usize, priority: Priority) -> bool {
-        let bytes = bytes as u64;
+        self.resident_with(bytes) <= self.process_bytes.get() as u64 / 100 * priority.ceilings().1
+    }
+
+    /// Whether the pieces of long responses may take this much more, although their share is used up.
+    pub fn has_room_for_pieces(&self, bytes: usize) -> bool {
         let process_bytes = self.process_bytes.get() as u64;
-        let requested_max = process_bytes / SAMPLE_BYTES_DIVISOR;
+        self.resident_with(bytes) <= process_bytes.saturating_sub(SPARE_BYTES_MIN.max(process_bytes / 4))
+    }
+
+    fn resident_with(&self, bytes: usize) -> u64 {
+        let bytes = bytes as u64;
+        let requested_max = self.process_bytes.get() as u64 / SAMPLE_BYTES_DIVISOR;
         let mut sample = self.sample.lock();
         sample.take_if(|old| old.taken.elapsed() > SAMPLE_INTERVAL || old.requested_bytes + bytes > requested_max);
         let sample = sample.get_or_insert_with(|| Sample {
@@ -106,7 +118,7 @@ impl Overhead {
             requested_bytes: 0,
         });
         sample.requested_bytes += bytes;
-        sample.resident_bytes + bytes <= process_bytes / 100 * priority.ceilings().1
+        sample.resident_bytes + bytes
     }
 }
 

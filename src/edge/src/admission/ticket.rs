@@ -32,10 +32,6 @@ const WATCHERS_STEP_BYTES: usize = 32 << 10;
 /// How long the watch of a user waits for idle and stalled clients to lose their memory.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a response waits for memory.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-const WRITE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// The request is open until the last clone is dropped.
 #[derive(Clone)]
 pub struct Ticket(Arc<Open>);
@@ -159,18 +155,6 @@ impl Ticket {
     /// Charges memory that the request needs for a short time.
     pub fn charge(&self, bytes: usize) -> Result<Charge, Refusal> {
         charge(self.admission(), self.0.is_first, bytes)
-    }
-
-    /// Charges memory for producing a long response. It waits until stalled clients can be evicted, before it refuses.
-    pub async fn charge_response(&self, method: Method, bytes: usize) -> Result<Charge, Status> {
-        let charged = self.admission().charge_when_free(bytes, Priority::Connection);
-        if matches!(method, Method::KvPut | Method::KvDeleteRange | Method::KvTxn) {
-            // A refusal would tell the client that its write has had no effect.
-            let charged = tokio::time::timeout(WRITE_RESPONSE_TIMEOUT, charged).await;
-            return charged.map_err(|_| Error::Timeout.into());
-        }
-        let charged = tokio::time::timeout(RESPONSE_TIMEOUT, charged).await;
-        charged.map_err(|_| self.admission().refuse(Cause::Requests).into())
     }
 
     /// Charges the memory that a protobuf message will take when it is decoded.

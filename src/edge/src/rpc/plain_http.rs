@@ -15,7 +15,7 @@ use http_body_util::BodyExt;
 
 use super::connection_state::{ConnectionState, HeaderCharge};
 use super::payload::Payload;
-use super::send::{CHUNK_BYTES, send_pieces};
+use super::send::{CHUNK_BYTES, Unfinished, send_or_give_way};
 use crate::admission::{Refusal, Ticket};
 use crate::http::body::{ResponseBody, drain};
 use crate::http::{HttpService, RequestBody};
@@ -90,11 +90,11 @@ pub(crate) async fn serve(
         let mut data = frame.into_data().unwrap_or_default();
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(CHUNK_BYTES));
-            let sending = send_pieces(&conn, &mut stream, Payload::bytes(piece));
+            let sending = send_or_give_way(&conn, &mut stream, Payload::bytes(piece));
             match tokio::time::timeout(conn.pace.stall, sending).await {
                 Ok(Ok(())) => conn.admitted.wrote(),
-                Ok(Err(_)) => return,
-                Err(_) => return stream.send_reset(Reason::CANCEL),
+                Ok(Err(Unfinished::Abandoned)) => return,
+                Ok(Err(Unfinished::GaveWay)) | Err(_) => return stream.send_reset(Reason::CANCEL),
             }
         }
     }

@@ -35,6 +35,33 @@ pub(crate) fn poll_room(
     }
 }
 
+pub(crate) enum Unfinished {
+    Abandoned,
+    /// The client has stopped reading, and other responses need the memory.
+    GaveWay,
+}
+
+impl From<Abandoned> for Unfinished {
+    fn from(_: Abandoned) -> Self {
+        Self::Abandoned
+    }
+}
+
+/// [`send_pieces`] for a payload whose memory other responses may wait for.
+pub(crate) async fn send_or_give_way(
+    conn: &ConnectionState,
+    stream: &mut SendStream<Payload>,
+    mut rest: Payload,
+) -> Result<(), Unfinished> {
+    while rest.has_remaining() {
+        let want = rest.remaining();
+        let room = std::future::poll_fn(|cx| poll_room(stream, cx, want));
+        let room = conn.admitted.await_client(room).await.ok_or(Unfinished::GaveWay)??;
+        send_pieces(conn, stream, rest.split_front(room)).await?;
+    }
+    Ok(())
+}
+
 /// Sends a payload as fast as the client and the connection have room. The order of the waits is that of
 /// `unary::send_at_once`.
 pub(crate) async fn send_pieces(

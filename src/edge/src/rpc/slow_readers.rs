@@ -43,16 +43,16 @@ impl Revocation {
     pub async fn step<T>(&self, step: impl Future<Output = T>) -> Result<T, Status> {
         self.steps.fetch_add(1, Ordering::Relaxed);
         let stepped = self.token.run_until_cancelled(step).await;
-        stepped.ok_or_else(|| self.status())
+        stepped.ok_or_else(|| revoked(self.is_read))
     }
+}
 
-    fn status(&self) -> Status {
-        let why = "the member has ended this slow response, because it needs the space that the response holds";
-        if self.is_read {
-            Status::new(Code::Unavailable, format!("{why}; try again"))
-        } else {
-            Status::new(Code::Internal, format!("the request was executed, but {why}"))
-        }
+fn revoked(is_read: bool) -> Status {
+    let why = "the member has ended this slow response, because it needs the space that the response holds";
+    if is_read {
+        Status::new(Code::Unavailable, format!("{why}; try again"))
+    } else {
+        Status::new(Code::Internal, format!("the request was executed, but {why}"))
     }
 }
 
@@ -86,10 +86,15 @@ impl Pace {
     }
 
     /// Notes that the member holds the response up, and not its client. Otherwise it would be revoked as stalled.
-    pub(crate) fn excuse(&self) {
+    pub fn excuse(&self) {
         if let Some(revoked) = &self.revoked {
             revoked.steps.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// The error of a response that gives way to others.
+    pub(crate) fn gave_way(&self) -> Status {
+        revoked(self.revoked.as_ref().is_some_and(|revocation| revocation.is_read))
     }
 
     /// Runs one step of sending. Fails if the client takes too long for this step, or is too slow on average.

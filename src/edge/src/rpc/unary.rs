@@ -18,7 +18,7 @@ use super::connection_state::{ConnectionState, HeaderCharge};
 use super::framing::{MessageReader, ReadError};
 use super::payload::Payload;
 use super::reply::{Reply, ReplyBody};
-use super::send::{Abandoned, poll_room, send_pieces};
+use super::send::{Abandoned, Unfinished, poll_room, send_or_give_way, send_pieces};
 use super::slow_readers::Pace;
 use super::{Api, CallContext, Method, admit, trailers};
 
@@ -197,7 +197,8 @@ async fn write(
         },
         Err(body) => Err(body),
     };
-    let sending = async {
+    // Boxed, because few replies get here, and the future of each call would have room for it.
+    let sending = Box::pin(async {
         match payload {
             Ok(payload) => {
                 let _blocked = Blocked::new(conn, payload.remaining());
@@ -209,7 +210,7 @@ async fn write(
                 send_body(conn, &mut stream, body).await
             }
         }
-    };
+    });
     let sent = match call.deadline {
         Some(deadline) => tokio::time::timeout_at(deadline, sending)
             .await
@@ -274,6 +275,16 @@ enum SendError {
     Body(Code),
 }
 
+impl SendError {
+    /// `ended` comes from the response's [`Pace`].
+    fn of_pace(ended: &Status) -> Self {
+        match ended.code {
+            Code::Unavailable => Self::Revoked,
+            code => Self::Body(code),
+        }
+    }
+}
+
 impl From<Abandoned> for SendError {
     fn from(_: Abandoned) -> Self {
         SendError::Abandoned
@@ -291,10 +302,7 @@ async fn send_body(
     loop {
         let piece = send_piece(conn, stream, &mut *body, &pace, total, left);
         let after = pace.keep(piece).await;
-        let after = after.map_err(|ended| match ended.code {
-            Code::Unavailable => SendError::Revoked,
-            code => SendError::Body(code),
-        })??;
+        let after = after.map_err(|ended| SendError::of_pace(&ended))??;
         pace.sent(left - after);
         left = after;
         if left == 0 {
@@ -330,7 +338,7 @@ async fn send_piece(
             Some(Ok(_)) | None => Err(SendError::Body(Code::Internal)),
         }
     };
-    // Boxed, because the future of each call would have room for it.
+    // Boxed, because `Pace::keep` holds several copies of this future.
     let piece = Box::pin(conn.admitted.produce_piece(produce, || pace.excuse())).await?;
     let after = left.checked_sub(piece.len()).ok_or(SendError::Body(Code::Internal))?;
     let payload = if left == total {
@@ -338,6 +346,9 @@ async fn send_piece(
     } else {
         Payload::bytes(piece)
     };
-    send_pieces(conn, stream, payload).await?;
-    Ok(after)
+    match Box::pin(send_or_give_way(conn, stream, payload)).await {
+        Ok(()) => Ok(after),
+        Err(Unfinished::Abandoned) => Err(SendError::Abandoned),
+        Err(Unfinished::GaveWay) => Err(SendError::of_pace(&pace.gave_way())),
+    }
 }

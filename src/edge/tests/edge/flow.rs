@@ -168,6 +168,36 @@ async fn a_stalled_stream_does_not_stall_its_neighbours() {
     assert_eq!(reply.trailers["grpc-status"], "0");
 }
 
+/// The connection is not stalled, so it is not evicted.
+#[tokio::test]
+async fn a_stalled_response_on_a_busy_connection_gives_way_in_a_full_process() {
+    let mut setup = Setup::default();
+    setup.listen.admission.process_bytes = 1;
+    setup.listen.admission.response_bytes = 0;
+    let edge = setup.start();
+    let mut builder = h2::client::Builder::new();
+    builder.initial_connection_window_size(8 << 20);
+    let busy = h2_with(TcpStream::connect(edge.addr).await.unwrap(), &builder).await;
+    let stalled = soon(unread(&busy, 1, b"b1000000").await.remove(0)).await.unwrap();
+    // The fourth piece exceeds the window.
+    until("the stall", || edge.seen.pieces.load(Ordering::SeqCst) == 4).await;
+    let other = h2(edge.addr).await;
+    let mut waiting = std::pin::pin!(call(&other, RANGE, b"b50000"));
+    let served = soon(async {
+        loop {
+            tokio::select! {
+                reply = &mut waiting => break reply,
+                () = tokio::time::sleep(std::time::Duration::from_millis(100)) => {}
+            }
+            call(&busy, RANGE, b"m20000").await;
+        }
+    });
+    assert_eq!(served.await.message().len(), 50_000);
+    let ended = soon(collect(stalled)).await.err().unwrap();
+    assert_eq!(ended.reason(), Some(h2::Reason::REFUSED_STREAM));
+    assert_eq!(call(&busy, RANGE, b"b50000").await.message().len(), 50_000);
+}
+
 /// All responses are read at once, with windows of 64 KiB. They exceed both the window and the connection's budget of
 /// unwritten bytes. A response that holds one of the two while it waits for the other must not block the rest.
 #[tokio::test]

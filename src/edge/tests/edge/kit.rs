@@ -12,12 +12,13 @@ use http::StatusCode;
 use quorate_edge::http::{Cors, HostWhitelist, HttpService, response};
 use quorate_edge::listen::{Gate, ListenLimits, Server, Service, bind};
 use quorate_edge::rpc::{
-    Api, CallContext, Incoming, Limits, Method, Outgoing, PieceFuture, Reply, ReplyBody, Rpc, RpcObserver,
+    Api, CallContext, Incoming, Limits, Method, Outgoing, PieceFuture, Reply, ReplyBody, Revocation, Rpc, RpcObserver,
 };
 use quorate_runtime::tls::ServerTls;
 use quorate_types::{Code, Error, Status};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
 
 pub use crate::wire::*;
 
@@ -99,6 +100,14 @@ struct Pieces {
 impl ReplyBody for Pieces {
     fn len(&self) -> usize {
         self.total
+    }
+
+    fn revocation(&self) -> Option<Revocation> {
+        Some(Revocation {
+            token: CancellationToken::new(),
+            is_read: true,
+            steps: Arc::default(),
+        })
     }
 
     fn next(&mut self) -> PieceFuture<'_> {

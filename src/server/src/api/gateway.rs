@@ -16,6 +16,7 @@
 mod call;
 mod json_scanner;
 mod json_to_proto;
+mod long_text;
 #[cfg(any(test, feature = "testing"))]
 pub mod properties;
 mod proto_to_json;
@@ -25,13 +26,11 @@ mod routes;
 mod stream;
 mod websocket;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
 use axum::extract::Request;
 use axum::response::Response;
-use bytes::Bytes;
 use http::request::Parts;
 use http::{Method as HttpMethod, StatusCode};
 use quorate_edge::PeerInfo;
@@ -40,20 +39,20 @@ use quorate_edge::http::response::plain_error;
 use quorate_edge::http::service::{Handler, ResponseFuture};
 use quorate_edge::http::websocket::is_upgrade;
 use quorate_edge::http::{RequestBody, paths};
-use quorate_edge::rpc::{CallContext, Kind, Method, Reply, ReplyBody, Rpc};
+use quorate_edge::rpc::{CallContext, Kind, Method, Reply, Rpc};
 use quorate_edge::stop::Signal;
 use quorate_types::schema;
 use quorate_types::{Code, Error, Status};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use self::proto_to_json::{Malformed, Writer};
+use self::long_text::LongText;
+use self::proto_to_json::Malformed;
 use self::request::Decoder;
 use self::response::{StreamedBody, json, refuse, refuse_stream};
 use super::ops::node_state::State;
 use super::v3::Services;
 use crate::member::Member;
 use quorate_telemetry::latency::record::Record;
-use quorate_telemetry::latency::steps::Step;
 
 pub use self::call::context;
 pub use self::response::refuse as refusal;
@@ -61,9 +60,6 @@ pub use self::routes::{PREFIXES, method};
 
 /// Bytes of a message that are turned into JSON at a time. Their text may be six times as long.
 const PART_BYTES: usize = 32 << 10;
-
-/// Memory that a long response takes beside the text in its connection: a piece of the message, and the next two texts.
-const HELD_BYTES: usize = 192 << 10;
 
 /// Estimated memory of an open stream: its task, its channels and its handler.
 const STREAM_BYTES: usize = 12 << 10;
@@ -267,40 +263,22 @@ impl Gateway {
 
     /// Ends the record of the call, unless it returns an error.
     async fn show(&self, call: &Call, reply: Reply) -> Result<Response, Status> {
-        let of = call.of.output;
         let record = Record::shared(&call.context);
         let len = reply.len();
-        let mut pieces = Pieces::of(reply);
+        let mut long = LongText::new(call.of.output, reply);
         if len <= PART_BYTES {
-            let mut writer = Writer::new(of, len);
             let mut text = Vec::with_capacity(2 * len + 64);
-            writer.write(&[], &mut text)?;
-            while let Some(piece) = pieces.next().await {
-                writer.write(&piece?, &mut text)?;
+            while !long.is_done() {
+                long.write(&mut text).await?;
             }
             record.iter().for_each(|record| record.end_call(None));
             return Ok(json(text));
         }
-        let held = call.ticket.charge_response(call.method, HELD_BYTES).await?;
-        let revocation = pieces.body.as_ref().and_then(|body| body.revocation());
-        let mut pace = self.0.rpc.pace().revocable(revocation);
+        let ticket = call.ticket.clone();
+        let pace = self.0.rpc.pace().revocable(long.revocation());
         let produced = StreamedBody::spawn(async move |feed| {
-            let _held = held;
-            let mut writer = Writer::new(of, len);
-            while let Some(piece) = pieces.next().await {
-                for part in piece?.chunks(PART_BYTES) {
-                    let mut text = Vec::with_capacity(2 * part.len());
-                    writer.write(part, &mut text)?;
-                    let len = text.len();
-                    record.iter().for_each(|record| record.lap(Step::Read));
-                    pace.keep(feed.send(text.into())).await??;
-                    record.iter().for_each(|record| record.lap(Step::Send));
-                    pace.sent(len);
-                }
-            }
-            if !writer.is_done() {
-                return Err(Malformed.into());
-            }
+            let lap = |step| record.iter().for_each(|record| record.lap(step));
+            long.send(&ticket, pace, &feed, lap).await?;
             record.iter().for_each(|record| record.end_call(None));
             Ok(())
         });
@@ -326,30 +304,6 @@ impl Handler for Gateway {
 impl From<Malformed> for Status {
     fn from(error: Malformed) -> Self {
         Status::new(Code::Internal, error.to_string())
-    }
-}
-
-/// The bytes of a reply, whatever its form.
-struct Pieces {
-    ready: VecDeque<Bytes>,
-    body: Option<Box<dyn ReplyBody>>,
-}
-
-impl Pieces {
-    fn of(reply: Reply) -> Self {
-        let (ready, body) = match reply {
-            Reply::Message(message) => ([message].into(), None),
-            Reply::Segments(segments) => (segments.into(), None),
-            Reply::Body(body) => (VecDeque::new(), Some(body)),
-        };
-        Self { ready, body }
-    }
-
-    async fn next(&mut self) -> Option<Result<Bytes, Status>> {
-        match self.ready.pop_front() {
-            Some(piece) => Some(Ok(piece)),
-            None => self.body.as_mut()?.next().await,
-        }
     }
 }
 

@@ -96,10 +96,21 @@ impl Sink {
             let piece = pace.keep(piece).await??;
             let len = piece.len();
             left = left.checked_sub(len).ok_or_else(mismatched)?;
-            pace.keep(self.send_part(Payload::bytes(piece), left > 0)).await??;
+            pace.keep(self.send_or_give_way(piece, left > 0, &pace)).await??;
             pace.sent(len);
         }
         self.conn.observer.sent(self.method, 1, total);
+        Ok(())
+    }
+
+    /// [`Sink::send_part`] for a piece whose memory other responses may wait for.
+    async fn send_or_give_way(&self, mut rest: Bytes, more: bool, pace: &Pace) -> Result<(), Status> {
+        while !rest.is_empty() {
+            let room = self.conn.admitted.await_client(self.room(rest.len())).await;
+            let room = room.ok_or_else(|| pace.gave_way())??;
+            let part = rest.split_to(room.min(rest.len()));
+            self.send_part(Payload::bytes(part), more || !rest.is_empty()).await?;
+        }
         Ok(())
     }
 

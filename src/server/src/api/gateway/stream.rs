@@ -1,7 +1,7 @@
 //! Streaming calls: each value of the body is a request, and each message of the handler is a line of the response.
 
 use bytes::Bytes;
-use quorate_edge::admission::{ResponseMemory, Ticket};
+use quorate_edge::admission::Ticket;
 use quorate_edge::http::RequestBody;
 use quorate_edge::rpc::local::CallMetrics;
 use quorate_edge::rpc::stream::memory::{self as in_memory, Replies, Requests};
@@ -9,6 +9,7 @@ use quorate_edge::rpc::{Kind, Reply, ReplyBody};
 use quorate_types::schema::Message;
 use quorate_types::{Code, Error, Status};
 
+use super::long_text::{LongText, PIECE_BYTES};
 use super::proto_to_json::{Malformed, Writer};
 use super::request::{self, Decoder};
 use super::response::BodySender;
@@ -76,39 +77,30 @@ impl Gateway {
 
     /// Returns the line of a message that is produced piece by piece. If the memory can't hold it as one [chunk](line),
     /// this sends all but its end.
-    async fn long_line(&self, call: &Call, mut body: Box<dyn ReplyBody>, feed: &BodySender) -> Result<Bytes, Status> {
-        let len = body.len();
-        let mut memory = None;
+    async fn long_line(&self, call: &Call, body: Box<dyn ReplyBody>, feed: &BodySender) -> Result<Bytes, Status> {
+        let (len, ticket) = (body.len(), &call.ticket);
+        let mut long = LongText::new(call.of.output, Reply::Body(body));
+        let pace = self.0.rpc.pace().revocable(long.revocation());
         let mut text = LINE_START.to_vec();
-        if len <= call.ticket.process_bytes() / 4 {
-            memory = Some(call.ticket.connection().reserve_response(2 * len).await);
+        let start = if len <= ticket.process_bytes() / 4 {
+            let memory = ticket.connection().reserve_response(2 * len).await;
             // The text of short deletions is that long. Growing would copy it, and unused capacity takes no memory.
             text.reserve(4 * len);
-        }
-        let mut writer = Writer::new(call.of.output, len);
-        let mut pace = self.0.rpc.pace().revocable(body.revocation());
-        while let Some(piece) = body.next().await {
-            for part in piece?.chunks(PART_BYTES) {
-                if text.len() >= PART_BYTES && (memory.is_none() || !call.ticket.process_has_room(PART_BYTES)) {
-                    pace.sent(text.len());
-                    let chunk = chunk(std::mem::take(&mut text), memory.take());
-                    pace.keep(feed.send(chunk)).await??;
+            while text.len() < PART_BYTES || ticket.process_has_room(PIECE_BYTES) {
+                long.write(&mut text).await?;
+                if long.is_done() {
+                    text.extend_from_slice(LINE_END);
+                    return Ok(memory.attach(text));
                 }
-                writer.write(part, &mut text)?;
             }
-        }
-        if !writer.is_done() {
-            return Err(Malformed.into());
-        }
-        text.extend_from_slice(LINE_END);
-        Ok(chunk(text, memory))
-    }
-}
-
-fn chunk(text: Vec<u8>, memory: Option<ResponseMemory>) -> Bytes {
-    match memory {
-        Some(memory) => memory.attach(text),
-        None => text.into(),
+            memory.attach(text)
+        } else {
+            text.into()
+        };
+        pace.keep(feed.send(start)).await??;
+        pace.keep(feed.ready()).await??;
+        long.send(ticket, pace, feed, |_| ()).await?;
+        Ok(Bytes::from_static(LINE_END))
     }
 }
 
