@@ -180,6 +180,12 @@ impl Ledger {
         self.usages.iter().any(is_blurred)
     }
 
+    /// Whether the store should give back every free page, however few they are.
+    pub fn should_trim(&self) -> bool {
+        let is_awaited = |usage: &Usage| usage.resource == Resource::Volume && usage.demand > 0;
+        !self.is_removing && self.usages.iter().any(is_awaited)
+    }
+
     /// Whether the member should defragment its file.
     pub fn should_shrink(&self) -> bool {
         // Free pages refuse no write at the quota, but etcd's alerts compare the file's size with it.

@@ -52,7 +52,7 @@ pub enum Pressure {
 
 /// Less history than this part of a limit is not worth the watches that a compaction may cancel.
 const GAIN_DIVISOR: u64 = 128;
-/// Another program can fill a volume on which the store is tiny. A compaction then helps nobody.
+/// A tiny store keeps its history on a volume that another program has nearly filled, until writes wait for the space.
 const VOLUME_GAIN_MIN: u64 = 4 << 20;
 /// With more than this part of a limit free, no write is about to wait. One large delete makes much history at once, and a
 /// backup must get the time to read it.

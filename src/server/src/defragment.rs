@@ -40,6 +40,11 @@ pub struct Compression {
 }
 
 impl Compression {
+    /// A copy that was only to shrink the file says nothing about a later compression.
+    fn note_attempt(&self, compresses: bool, has_succeeded: bool) {
+        self.has_failed.store(compresses && !has_succeeded, Ordering::Relaxed);
+    }
+
     /// Whether a write beyond the quota may take its bytes in advance.
     pub fn lend(&self, bytes: u64, quota: u64) -> bool {
         let add = |lent: u64| lent.checked_add(bytes).filter(|lent| *lent <= quota / LOAN_DIVISOR);
@@ -88,8 +93,7 @@ pub async fn when_needed(member: Arc<Member>) {
         let begun = Instant::now();
         // The health service keeps reporting "serving", because all members may defragment within seconds of each other.
         let has_succeeded = run(&member, true).await.is_ok();
-        let has_failed = &member.reclaimer.compression.has_failed;
-        has_failed.store(compresses && !has_succeeded, Ordering::Relaxed);
+        member.reclaimer.compression.note_attempt(compresses, has_succeeded);
         let cooldown = begun.elapsed() * COOLDOWN_FACTOR;
         let rest = if has_succeeded {
             retry_interval = Duration::ZERO;
@@ -191,6 +195,16 @@ fn cause(error: &quorate_store::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_shrink_is_no_failed_compression() {
+        let compression = Compression::default();
+        let failed = [(false, false), (true, false), (true, true)].map(|(compresses, has_succeeded)| {
+            compression.note_attempt(compresses, has_succeeded);
+            compression.has_failed.load(Ordering::Relaxed)
+        });
+        assert_eq!(failed, [false, true, false]);
+    }
 
     #[test]
     fn a_compression_lends_an_eighth_of_the_quota() {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use quorate_raft::node::bump_command;
 use quorate_room::ledger::{Ledger, Step};
 use quorate_room::usage::{Resource, Usage};
+use quorate_room::volume::LOG_BYTES_MIN;
 use quorate_runtime::memory_plan::anonymous_bytes;
 use quorate_store::command::Command;
 use quorate_types::proto::etcdserverpb::{AlarmType, CompactionRequest};
@@ -30,6 +31,8 @@ use crate::member::Member;
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The same while it reclaims, and for a write that waits.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// About what the smallest commit writes. A compaction that frees less gains nothing.
+const COMMIT_BYTES: u64 = 64 << 10;
 
 #[derive(Default)]
 pub struct Reclaimer {
@@ -75,11 +78,16 @@ impl Member {
         let room = volume.file + volume.available.unwrap_or(0);
         let wal = self.node.wal();
         let log_bytes = wal.segments() as u64 * wal.segment_bytes();
+        // The log may have its own volume, which the store can't relieve.
+        let is_log_full = volume.should_trim() && self.node.is_log_full();
+        let is_full = store.is_full() || is_log_full;
+        let have_others_room = self.node.have_others_room();
+        let used = store.quota_used_bytes();
         let mut recent = self.reclaimer.recent_room.lock();
         recent.record(std::time::Instant::now(), revision, room + log_bytes);
-        let volume_bytes = if store.is_full() {
+        let volume_bytes = if is_full {
             // Writes are refused, so the space that is still free is of no use to them.
-            store.quota_used_bytes()
+            used
         } else {
             // What the log has taken meanwhile does not come back. That includes its next segment and its spare.
             room.max(recent.peak().saturating_sub(log_bytes + 2 * wal.segment_bytes()))
@@ -89,7 +97,7 @@ impl Member {
         let file = |resource, limit, demand| Usage {
             resource,
             limit,
-            used: store.quota_used_bytes(),
+            used,
             history: history.file_bytes,
             demand,
         };
@@ -107,7 +115,16 @@ impl Member {
         );
         // A defragmentation only borrows its space.
         if volume.available.is_some() && !self.is_defragmenting() {
-            usages.push(file(Resource::Volume, volume_bytes, 0));
+            let mut usage = file(Resource::Volume, volume_bytes, 0);
+            // While the others take writes, a demand would compact each of them at once.
+            if is_full && (!have_others_room || demand.file_bytes > 0 && revision == settled_revision) {
+                // The history goes, however small, if it may cover what the reserve and the log's smallest segment lack.
+                let log = if is_log_full { LOG_BYTES_MIN / 2 } else { 0 };
+                usage.demand = (volume.reserve + log).saturating_sub(volume.spare()).max(COMMIT_BYTES);
+                let committed = store.quota_committed_bytes();
+                usage.history = committed.saturating_sub(store.quota_live_bytes_min());
+            }
+            usages.push(usage);
         }
         usages.extend(self.prefix_usages(demand));
         let is_stopped = store.alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt);
@@ -124,7 +141,7 @@ impl Member {
             before_deletions: self.revision_before_deletions(revision),
             compacted: store.compacted(),
             may_compact: self.compacts_for_room() && !is_stopped,
-            is_dispensable: demand.file_bytes == 0 && self.node.have_others_room(),
+            is_dispensable: demand.file_bytes == 0 && have_others_room,
             is_removing,
             queued_bytes: store.quota_used_bytes().saturating_sub(store.quota_committed_bytes()),
             reads,
@@ -150,6 +167,9 @@ impl Member {
         self.hub.keep_charges(ledger.is_short_of_memory());
         if ledger.should_commit() {
             self.store.commit_soon();
+        }
+        if ledger.should_trim() {
+            self.store.trim_soon();
         }
         let step = ledger.next_step()?;
         match step {

@@ -233,6 +233,7 @@ impl Backend {
             in_use: AtomicU64::new(size.in_use),
             room_bytes: AtomicU64::new(0),
             lacks_room: AtomicBool::new(false),
+            is_trim_urgent: AtomicBool::new(false),
             available: AtomicU64::new(u64::MAX),
             queued: AtomicU64::new(0),
         });
@@ -521,6 +522,12 @@ impl Backend {
 
     pub(crate) fn measure_volume(&self) {
         self.shared.measure_volume();
+    }
+
+    /// See [`crate::Store::trim_soon`].
+    pub fn trim_soon(&self) {
+        // It does not wake the committer, or each refused write would cause an attempt to restore the reserve.
+        self.shared.is_trim_urgent.store(true, Ordering::Relaxed);
     }
 
     /// Gives a part of the reserve back to the volume. False if none was left.

@@ -78,13 +78,36 @@ async fn a_small_full_volume_takes_writes_again_after_a_partial_delete() {
     });
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_volume_takes_writes_again_after_a_small_delete() {
+    requires!(Mounts);
+    let [dir, output] = [TestDir::new(), TestDir::new()];
+    let _small = Tmpfs::mount(dir.path(), 96);
+    let data_dir = format!("--data-dir={}", dir.path().join("data").display());
+    let mut node = Node::start(Config::new(binary(), output.path()).flag(&data_dir));
+    for number in 0..6 {
+        put_at(&node.rpc(), format!("gone/{number}"), noise(500_000)).await;
+    }
+    node.terminate();
+    // The volume lacks half of what the delete frees.
+    let reserve = dir.path().join("data/member/store.redb.reserve");
+    let reserve = std::fs::File::options().write(true).open(reserve).unwrap();
+    reserve.set_len((64 << 20) - 1_500_000).unwrap();
+    fill_up(&dir.path().join("ballast"));
+    node.restart();
+    let rpc = node.rpc();
+    assert_eq!(put(&rpc, "before", "1").await.unwrap_err().message(), NO_SPACE);
+    delete_all(&rpc, "gone/").await;
+    until_async("a write", LIMIT, async || put(&rpc, "after", "1").await.ok()).await;
+}
+
 /// Each removed row lies between rows that stay, so its removal rewrites two leaves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_of_scattered_rows_ends_on_a_full_volume() {
     requires!(Mounts);
     let dir = TestDir::new();
     let _small = Tmpfs::mount(dir.path(), 400);
-    let node = Node::start(Config::new(binary(), dir.path()));
+    let node = Node::start(Config::new(binary(), dir.path()).flag(KEEP_HISTORY));
     let rpc = node.rpc();
     let record = noise(3000);
     for batch in 0..480 {

@@ -69,6 +69,8 @@ pub(super) struct Shared {
     /// See [`super::Backend::keep_room_for`].
     pub room_bytes: AtomicU64,
     pub lacks_room: AtomicBool,
+    /// See [`crate::Store::trim_soon`].
+    pub is_trim_urgent: AtomicBool,
     /// The free space of the volume after the last commit; `u64::MAX` if it is not known.
     pub available: AtomicU64,
     /// Bytes by which the file will grow when everything queued is committed. Atomic, because every write request reads

@@ -27,6 +27,12 @@ impl Store {
         self.root.current.load().backend.measure_volume();
     }
 
+    /// Lets a short volume have all free pages within about a second, however few they are. It costs nothing if the file has not
+    /// changed since the last time.
+    pub fn trim_soon(&self) {
+        self.root.current.load().backend.trim_soon();
+    }
+
     pub fn history_size(&self) -> HistorySize {
         let shared = self.root.current.load();
         let total = shared.mvcc.read().index.total();

@@ -11,6 +11,7 @@ use quorate_store::{Applier, Error, Store};
 use quorate_types::Code;
 use quorate_types::proto::etcdserverpb::{self as pb};
 
+use crate::kit::backend_run::wait_for;
 use crate::kit::file_swap::{FileSwap, open_in};
 use crate::kit::workload::{StoreDump, Workload, dump, options};
 
@@ -343,6 +344,44 @@ fn a_store_that_counts_as_full_has_room_to_delete_all_keys() {
     // A full disk would have released the reserve. Half of it must be left for the compaction.
     let needed = disk.used() - (512 << 10);
     assert!(needed <= capacity, "{needed} of {capacity} bytes");
+}
+
+/// The reserve is whole, and the log has room.
+#[test]
+fn free_pages_make_room_for_tombstones() {
+    let location = MemLocation::default();
+    let mut options = options();
+    options.background_compaction = true;
+    options.backend.reserve_bytes = 1 << 20;
+    let (store, mut applier) = Store::open_in(Box::new(location.clone()), options, Box::new(())).unwrap();
+    let mut workload = Workload::new(6);
+    workload.found(&mut applier, 7);
+    let key = |number: u32| format!("k{number:0500}");
+    for number in 0..8_000 {
+        workload.apply(&mut applier, put(key(number), vec![]));
+    }
+    store.flush().unwrap();
+    let disk = location.disk();
+    disk.set_capacity(disk.used() + (7 << 19));
+    let delete = pb::DeleteRangeRequest {
+        key: key(0).into(),
+        range_end: key(1_000).into(),
+        ..Default::default()
+    };
+    workload.apply(&mut applier, Command::DeleteRange(delete));
+    workload.apply(&mut applier, put("last".into(), vec![]));
+    store.flush().unwrap();
+    wait_for("a lack of room", || store.is_full());
+    let compact = pb::CompactionRequest {
+        revision: store.revision().0,
+        physical: false,
+    };
+    workload.apply(&mut applier, Command::Compact(compact));
+    wait_for("room", || {
+        store.flush().unwrap();
+        store.trim_soon();
+        !store.is_full()
+    });
 }
 
 #[test]

@@ -125,6 +125,34 @@ fn a_full_volume_gets_the_free_pages_back_when_their_reader_ends() {
 }
 
 #[test]
+fn waiting_writes_get_a_few_free_pages_and_gaps_and_start_no_further_trims() {
+    let mut rng = Rng(1);
+    let rows = (0..2000).map(|sub| Row {
+        id: RowId { main: 2, sub },
+        ..row(2, &rng.bytes(1500))
+    });
+    let mut file = Filled::with(8 * RESERVE, rows);
+    let removed = file.state.rows.keys().filter(|id| id.sub % 2 == 1).copied().collect();
+    file.commit(Change {
+        removed,
+        ..Change::default()
+    });
+    file.take_half_of_reserve();
+    file.backend.trim_soon();
+    wait_for("the gaps to close", || file.disk.allocated().unwrap() <= 2 * MIB);
+    // Each commit is followed by a slice, so the pass has ended after these.
+    (0..10).for_each(|_| file.commit(Change::default()));
+    let syncs = file.disk.syncs();
+    // The committer looks once a second. Only its first look follows a commit, and may make two of its own.
+    for _ in 0..25 {
+        file.backend.trim_soon();
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert!(file.disk.syncs() <= syncs + 4, "{} syncs", file.disk.syncs() - syncs);
+    file.state.compare(&file.backend.view().unwrap()).unwrap();
+}
+
+#[test]
 fn a_power_loss_during_a_trim_loses_nothing() {
     let mut file = Filled::new();
     file.remove_most();

@@ -14,7 +14,7 @@ use crate::backend::shared::Role;
 const EMPTY_COMMITS_MAX: usize = 2;
 /// With less space, even an empty commit might have to wait.
 const EMPTY_COMMIT_BYTES: u64 = 1 << 20;
-/// Fewer new free pages are not worth another attempt.
+/// Fewer new free pages are not worth another attempt, unless writes wait for them.
 const TRIM_BYTES_MIN: u64 = 4 << 20;
 /// Commits wait for a trim, so a large file gives back only this much at a time. It covers the reserve and the log.
 const TRIM_BYTES_MAX: u64 = 256 << 20;
@@ -24,11 +24,12 @@ const SLICE_PART: u64 = 8;
 /// A smaller one would free less than its commit writes.
 const SLICE_BYTES_MIN: usize = 256 << 10;
 
-/// The state after a trim that has not found enough. Another one helps only after rows were removed, or a reader has ended.
+/// The state after a trim that has not found enough. Another one helps only after a commit, or when a reader has ended.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::backend) struct Exhausted {
     free_pages: u64,
     held_commits: usize,
+    durable_changes: u64,
 }
 
 /// The progress against the gaps within pages.
@@ -66,14 +67,22 @@ impl Committer {
         if is_current && self.exhausted.is_some() {
             self.repack()?;
         }
-        let lacks_room = self.shared.volume().room() < self.room_beyond_reserve();
-        self.shared.lacks_room.store(lacks_room, Ordering::Relaxed);
+        self.shared.lacks_room.store(self.lacks_room(), Ordering::Relaxed);
         Ok(())
     }
 
     /// Whether [`Self::look_for_space`] must also run without commits.
     pub(super) fn wants_space(&self) -> bool {
         self.shared.is_full() || self.room_beyond_reserve() > 0 || self.shared.volume().should_trim()
+    }
+
+    fn lacks_room(&self) -> bool {
+        self.shared.volume().room() < self.room_beyond_reserve()
+    }
+
+    /// Whether the reserve, the log or the tombstones need the space of the free pages.
+    fn is_short(&self) -> bool {
+        self.shared.volume().should_trim() || self.lacks_room()
     }
 
     fn restore_reserve(&self) {
@@ -84,17 +93,20 @@ impl Committer {
     }
 
     fn should_trim(&mut self) -> bool {
-        let volume = self.shared.volume();
-        if !volume.should_trim() {
+        let is_urgent = self.shared.is_trim_urgent.swap(false, Ordering::Relaxed);
+        if !self.is_short() {
             self.exhausted = None;
             return false;
         }
+        let volume = self.shared.volume();
         let has_changed = self.exhausted.as_mut().is_none_or(|last| {
             last.free_pages = last.free_pages.min(volume.free_pages());
             let has_lost_reader = Arc::strong_count(&self.in_use) < last.held_commits;
-            has_lost_reader || volume.free_pages() >= last.free_pages + TRIM_BYTES_MIN
+            // The figure for the free pages is an estimate, which can miss a few of them.
+            let may_have_more = is_urgent && self.shared.control.lock().durable > last.durable_changes;
+            has_lost_reader || may_have_more || volume.free_pages() >= last.free_pages + TRIM_BYTES_MIN
         });
-        has_changed && volume.free_pages() >= TRIM_BYTES_MIN
+        has_changed && (is_urgent || volume.free_pages() >= TRIM_BYTES_MIN)
     }
 
     /// Gives free pages back to the volume, so that the reserve and the log can have them.
@@ -104,8 +116,7 @@ impl Committer {
         let held_commits = Arc::strong_count(&self.in_use);
         for round in 0..=EMPTY_COMMITS_MAX {
             if round > 0 {
-                let volume = self.shared.volume();
-                if !volume.should_trim() || volume.spare() < EMPTY_COMMIT_BYTES {
+                if !self.is_short() || self.shared.volume().spare() < EMPTY_COMMIT_BYTES {
                     break;
                 }
                 database::begin(&self.db)?.commit().during("free replaced pages")?;
@@ -120,6 +131,7 @@ impl Committer {
             self.exhausted = (trimmed == Trimmed::AllFreePages).then(|| Exhausted {
                 free_pages: self.shared.volume().free_pages(),
                 held_commits,
+                durable_changes: self.shared.control.lock().durable,
             });
         }
         Ok(())
@@ -132,11 +144,11 @@ impl Committer {
         // The committer and the last commit count too. A reader of an older one would keep the old pages beside the new ones.
         let has_old_reader = Arc::strong_count(&self.in_use) > 2;
         let is_removing = self.shared.control.lock().removal_share > 0;
-        if !volume.should_trim() || affordable < SLICE_BYTES_MIN || has_old_reader || is_removing {
+        if !self.is_short() || affordable < SLICE_BYTES_MIN || has_old_reader || is_removing {
             return Ok(());
         }
         let gaps = &mut self.gaps;
-        let gain_min = TRIM_BYTES_MIN.max(volume.file / GAPS_PART);
+        let gain_min = volume.file / GAPS_PART;
         let has_changed = gaps.changed_bytes.is_none_or(|changed| changed >= gain_min);
         if gaps.pass.is_none() && has_changed && volume.free_pages() >= gain_min {
             gaps.pass = Some(Repack::default());
