@@ -136,6 +136,13 @@ impl LogStore {
         self.wal.is_cached(position(index))
     }
 
+    /// The entries up to this position are applied. The cache keeps them only if there is a peer that may need them.
+    pub(crate) fn applied(&self, position: u64) {
+        if self.sole_voter.is_active() {
+            self.wal.evict(position);
+        }
+    }
+
     pub(crate) fn wal(&self) -> &Wal {
         &self.wal
     }

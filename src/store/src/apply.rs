@@ -310,6 +310,7 @@ impl Writer {
         let earlier_progress = step.progress();
         let fresh = step.begin(origin, time) || planted!(ExecutedTwice);
         if fresh {
+            step.reserve(commands.len());
             for (principal, command) in commands {
                 out.push(step.run(&principal, command)?);
             }

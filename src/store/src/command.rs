@@ -152,7 +152,7 @@ pub fn encode_of(principal: &Principal, batch: &mut BytesMut, command: &Command)
 
 /// Decodes a whole batch. Byte fields are slices of `batch`: copy what outlives it, or all of `batch` stays in memory.
 pub fn decode(mut batch: Bytes) -> Result<Commands, DecodeError> {
-    let mut commands = Commands::default();
+    let mut commands = Commands::from(Vec::with_capacity(count(&batch)));
     while batch.has_remaining() {
         let at = commands.len();
         let len = decode_varint(&mut batch).map_err(|source| DecodeError::Command { at, source })?;
@@ -165,6 +165,15 @@ pub fn decode(mut batch: Bytes) -> Result<Commands, DecodeError> {
         commands.push(principal, decode_one(command, at)?);
     }
     Ok(commands)
+}
+
+/// The number of commands before the end of the batch, or before a length that does not fit.
+fn count(mut batch: &[u8]) -> usize {
+    let skip_one = || {
+        let len = usize::try_from(decode_varint(&mut batch).ok()?).ok()?;
+        batch.split_off(..len).filter(|command| !command.is_empty())
+    };
+    std::iter::from_fn(skip_one).count()
 }
 
 /// `Command.txn`: field 3, length-delimited.

@@ -203,7 +203,14 @@ impl Log {
 
     /// Evicts the oldest cached payloads until the cache is within its limit. Entries that are not written yet stay.
     pub(crate) fn evict(&mut self) {
-        while self.cache_bytes > self.cache_bytes_max && self.cached_from() < self.unwritten {
+        self.evict_before(0);
+    }
+
+    /// Like [`Log::evict`], but also evicts the payloads of all entries before `index`.
+    pub(crate) fn evict_before(&mut self, index: u64) {
+        while (self.cache_bytes > self.cache_bytes_max || self.cached_from() < index)
+            && self.cached_from() < self.unwritten
+        {
             match self.cache.pop_front() {
                 Some(payload) => self.cache_bytes -= payload.len(),
                 None => break,
@@ -333,6 +340,17 @@ mod tests {
         log.locate(1, location(200));
         log.evict();
         assert!(!recent(&log, 0) && !recent(&log, 1) && recent(&log, 2) && recent(&log, 3));
+    }
+
+    #[test]
+    fn only_written_entries_are_evicted_on_request() {
+        let mut log = Log::new(1000);
+        (0..4).for_each(|i| log.push(entry(1, i, 100)));
+        (0..3).for_each(|i| log.locate(i, location(i * 200)));
+        log.evict_before(2);
+        assert_eq!(log.cached_from(), 2);
+        log.evict_before(4);
+        assert_eq!(log.cached_from(), 3);
     }
 
     #[test]

@@ -10,6 +10,8 @@ use crate::scan::window::Window;
 use crate::segment::{Location, SegmentId};
 
 const SLICE_BYTES: u64 = 1 << 20;
+/// A slice takes several reads, because the thread's heap would keep a larger buffer.
+const READ_BYTES: u64 = 128 << 10;
 
 /// The position of one pass over the log, for [`Wal::scrub`](crate::Wal::scrub).
 #[derive(Debug, Default)]
@@ -80,7 +82,7 @@ fn check(segment: &Segment, from: u64, end: u64, skips_cache: bool) -> Result<Lo
     if end > segment.bytes || segment.bytes < HEADER as u64 {
         return Err(Error::corruption(id, segment.bytes, "the file was cut short"));
     }
-    let mut window = Window::new(segment, SLICE_BYTES.min(end));
+    let mut window = Window::new(segment, READ_BYTES.min(end));
     window.skips_cache = skips_cache;
     let is_valid = |header| format::check_header(header, id, segment.bytes).is_ok();
     if from == 0 && !window.get(0, HEADER)?.first_chunk().is_some_and(is_valid) {

@@ -331,6 +331,11 @@ impl Wal {
         index >= self.0.shared.core.lock().log.cached_from()
     }
 
+    /// Frees the memory of the written entries up to `index`. Later reads get them from the disk.
+    pub fn evict(&self, index: u64) {
+        self.0.shared.core.lock().log.evict_before(index + 1);
+    }
+
     fn find(&self, range: Range<u64>, max_bytes: usize) -> (Vec<EntryRead>, Vec<Entry>) {
         let core = self.0.shared.core.lock();
         let mut requested = Vec::new();

@@ -1,6 +1,7 @@
 //! Calls that another transport carries, such as the JSON gateway. They have the same handlers, limits and metrics as
 //! gRPC calls.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -62,7 +63,7 @@ impl<A: Api> Rpc<A> {
 
     /// Runs the handler of a unary call, within the call's deadline. `message` has passed [`Rpc::check_message`].
     pub async fn unary(&self, method: Method, call: &CallContext, message: Bytes) -> Result<Reply, Status> {
-        in_time(call.deadline, self.api.unary(method, call, message)).await
+        in_time(call.deadline, pin!(self.api.unary(method, call, message))).await
     }
 
     /// Runs the handler of a streaming call, within the call's deadline. The transport holds the other ends of
@@ -74,11 +75,14 @@ impl<A: Api> Rpc<A> {
         incoming: Incoming,
         outgoing: Outgoing,
     ) -> Result<(), Status> {
-        in_time(call.deadline, self.api.stream(method, call, incoming, outgoing)).await
+        in_time(call.deadline, pin!(self.api.stream(method, call, incoming, outgoing))).await
     }
 }
 
-async fn in_time<T>(deadline: Option<Instant>, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+async fn in_time<T>(
+    deadline: Option<Instant>,
+    work: Pin<&mut impl Future<Output = Result<T, Status>>>,
+) -> Result<T, Status> {
     match deadline {
         Some(deadline) => tokio::time::timeout_at(deadline, work)
             .await

@@ -20,7 +20,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Commands wait that long only while no leader is known.
 const BATCH_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// Buffer size of the first batch. Later buffers start a little larger than the last batch.
+/// Buffer size of the first batch. Later buffers start a little larger than the recent batches.
 const BATCH_BYTES_MIN: usize = 512;
 
 /// Batches that may be in flight at once: one is written while the one before is applied.
@@ -51,8 +51,9 @@ pub struct Queue {
     pub bytes: usize,
     /// Bytes of batches that have left the queue and are not completed.
     pub in_flight_bytes: usize,
-    /// Bytes of the last batch that left the queue.
-    last: usize,
+    /// Bytes of the last batch that left the queue, or a little less than this was before. Large and small batches often
+    /// alternate, and a buffer that grows is copied.
+    usual_bytes: usize,
     /// Commands of the last batches: those of the last one, or half of what this was before.
     usual_commands: usize,
     /// Counts the batches while `usual_commands` is large. Each other batch halves it.
@@ -112,8 +113,8 @@ impl Queue {
         };
         if self.batches.back().is_none_or(is_closed) {
             self.batches.push_back(OpenBatch {
-                buffer: Batch::buffer((self.last + self.last / 4).clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
-                waiters: Vec::with_capacity(self.usual_commands),
+                buffer: Batch::buffer((self.usual_bytes / 4 * 5).clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
+                waiters: Vec::with_capacity(2 * self.usual_commands),
                 kept_bytes: 0,
                 queued_at: now,
                 grows_store: false,
@@ -178,7 +179,7 @@ impl Queue {
         self.commands -= open.waiters.len();
         self.bytes -= bytes;
         self.in_flight_bytes += bytes;
-        self.last = bytes;
+        self.usual_bytes = bytes.max(self.usual_bytes / 8 * 7);
         self.usual_commands = open.waiters.len().max(self.usual_commands / 2);
         self.large_batches = if self.usual_commands >= LINGER_MIN_COMMANDS {
             (self.large_batches + 1).min(16 * LINGER_AFTER_BATCHES)

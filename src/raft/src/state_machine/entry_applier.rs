@@ -241,6 +241,7 @@ impl EntryApplier {
                 &mut self.outcomes,
             )
             .map_err(io::Error::other)?;
+        self.log.applied(at.index);
         let applied = AppliedBatch {
             at,
             batch,

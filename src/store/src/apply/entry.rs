@@ -142,6 +142,8 @@ impl<'s> Step<'s> {
         self.shared.footprint.set_tables(&self.tables);
         let live = self.mvcc.index.all_tombstones();
         self.shared.backend.keep_room_for(live.count, live.key_bytes);
+        // The backend keeps the rows until its commit, and does not count unused room.
+        self.rows.shrink_to_fit();
         EntryEffects {
             revision: self.revision,
             compacted: self.mvcc.compacted,
@@ -174,6 +176,12 @@ impl<'s> Step<'s> {
             }
         }
         fresh
+    }
+
+    /// Reserves a row and a revision for each command, which is what most commands need.
+    pub fn reserve(&mut self, commands: usize) {
+        self.rows.reserve_exact(commands);
+        self.batches.reserve_exact(commands);
     }
 
     /// How far the present epoch has got.

@@ -158,7 +158,8 @@ async fn in_slot<T: Send + 'static>(
 pub async fn reserve(member: &Arc<Member>, bytes: usize) -> Result<Option<Charge>, Status> {
     match bytes {
         small if small <= WHOLE_BYTES => Ok(None),
-        large => member.reserve_response(large).await.map(Some),
+        // Boxed, because the future of each call would have room for it.
+        large => Box::pin(member.reserve_response(large)).await.map(Some),
     }
 }
 
