@@ -25,6 +25,10 @@ use crate::objects::{binding, names};
 use crate::observe::Resources;
 use crate::plan;
 
+/// Ends the noted history of a volume that has gone through a recovery. The volume may have the writes that were given up in
+/// `previous/`, so no later history releases it. The binding can't remember that, because a restore clears its lineages.
+const SUPERSEDED: &str = "/superseded";
+
 #[derive(Default)]
 pub(super) struct Retention {
     /// The bound volumes whose policy the user has chosen.
@@ -69,15 +73,12 @@ impl Retention {
                     )
                     .await?;
                 }
-                // It may have writes that the recovery gave up in `previous/`, so the new history must not release it.
-                Some(_) if noted.is_some_and(|noted| is_superseded(noted, world)) => {}
-                Some(claim) if history_of(claim).is_some_and(|history| Some(history) != noted) => {
-                    change(
-                        &api,
-                        volume,
-                        json!({ "metadata": { "annotations": { names::HISTORY: history } } }),
-                    )
-                    .await?;
+                Some(_) if noted.is_some_and(|noted| noted.ends_with(SUPERSEDED)) => {}
+                Some(_) if noted.is_some_and(|noted| is_superseded(noted, world)) => {
+                    note(&api, volume, &[noted.unwrap_or_default(), SUPERSEDED].concat()).await?;
+                }
+                Some(claim) if let Some(history) = history_of(claim).filter(|history| Some(*history) != noted) => {
+                    note(&api, volume, history).await?;
                 }
                 Some(_) => {}
                 None if volume.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Released") => {}
@@ -179,6 +180,11 @@ fn policy(volume: &PersistentVolume) -> Option<&str> {
 fn is_bound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     reference.is_some_and(|reference| reference.uid == claim.metadata.uid)
+}
+
+async fn note(api: &Api<PersistentVolume>, volume: &PersistentVolume, history: &str) -> Result<(), Error> {
+    let patch = json!({ "metadata": { "annotations": { names::HISTORY: history } } });
+    change(api, volume, patch).await
 }
 
 /// Gives the volume its policy back.

@@ -71,13 +71,16 @@ async fn a_volume_in_which_a_recovery_has_set_data_aside_is_not_released() {
             |lineage| (0..3).for_each(|ordinal| fixture.pods.set_lineage(&format!("kv-{ordinal}"), lineage));
         set_lineage("a1");
         pass(40).await;
-        fixture
-            .api
-            .edit("configmaps", "kv-cluster", "quorate-controller", |binding| {
-                binding["data"]["ETCD_SUPERSEDED_LINEAGES"] = superseded.into();
-            });
-        set_lineage("b2");
-        pass(40).await;
+        // The second change is a restore, which clears the list.
+        for (superseded, lineage) in [(superseded, "b2"), ("", "c3")] {
+            fixture
+                .api
+                .edit("configmaps", "kv-cluster", "quorate-controller", |binding| {
+                    binding["data"]["ETCD_SUPERSEDED_LINEAGES"] = superseded.into();
+                });
+            set_lineage(lineage);
+            pass(40).await;
+        }
         delete_claim(&fixture, 2);
         pass(120).await;
         assert_eq!(policy(&fixture, 2), expected);
