@@ -118,9 +118,11 @@ impl Member {
             let mut usage = file(Resource::Volume, volume_bytes, 0);
             // While the others take writes, a demand would compact each of them at once.
             if is_full && (!have_others_room || demand.file_bytes > 0 && revision == settled_revision) {
-                // The history goes, however small, if it may cover what the reserve and the log's smallest segment lack.
+                // The history goes, however small, if it may cover what the reserve, the log's smallest segment and the
+                // tombstones lack.
                 let log = if is_log_full { LOG_BYTES_MIN / 2 } else { 0 };
-                usage.demand = (volume.reserve + log).saturating_sub(volume.spare()).max(COMMIT_BYTES);
+                let missing = (volume.reserve + log).saturating_sub(volume.spare());
+                usage.demand = missing.max(store.missing_room_bytes()).max(COMMIT_BYTES);
                 let committed = store.quota_committed_bytes();
                 usage.history = committed.saturating_sub(store.quota_live_bytes_min());
             }

@@ -232,7 +232,7 @@ impl Backend {
             current: ArcSwapOption::empty(),
             in_use: AtomicU64::new(size.in_use),
             room_bytes: AtomicU64::new(0),
-            lacks_room: AtomicBool::new(false),
+            missing_room_bytes: AtomicU64::new(0),
             is_trim_urgent: AtomicBool::new(false),
             available: AtomicU64::new(u64::MAX),
             queued: AtomicU64::new(0),
@@ -513,7 +513,11 @@ impl Backend {
     /// Whether the disk has room for writes that make the store grow. Cheap enough to call for every request.
     pub(crate) fn admits_growth(&self) -> bool {
         let has_space = !self.is_full() || !self.is_stalled() && self.volume().admits_growth();
-        has_space && !self.shared.lacks_room.load(Ordering::Relaxed)
+        has_space && self.missing_room_bytes() == 0
+    }
+
+    pub(crate) fn missing_room_bytes(&self) -> u64 {
+        self.shared.missing_room_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn volume(&self) -> Volume {

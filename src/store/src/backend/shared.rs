@@ -68,7 +68,8 @@ pub(super) struct Shared {
     pub in_use: AtomicU64,
     /// See [`super::Backend::keep_room_for`].
     pub room_bytes: AtomicU64,
-    pub lacks_room: AtomicBool,
+    /// See [`crate::Store::missing_room_bytes`].
+    pub missing_room_bytes: AtomicU64,
     /// See [`crate::Store::trim_soon`].
     pub is_trim_urgent: AtomicBool,
     /// The free space of the volume after the last commit; `u64::MAX` if it is not known.

@@ -33,6 +33,11 @@ impl Store {
         self.root.current.load().backend.trim_soon();
     }
 
+    /// How much the volume lacks for the tombstones of all keys, beyond the reserve. Until it has that, the store may not grow.
+    pub fn missing_room_bytes(&self) -> u64 {
+        self.root.current.load().backend.missing_room_bytes()
+    }
+
     pub fn history_size(&self) -> HistorySize {
         let shared = self.root.current.load();
         let total = shared.mvcc.read().index.total();

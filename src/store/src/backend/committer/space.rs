@@ -67,7 +67,8 @@ impl Committer {
         if is_current && self.exhausted.is_some() {
             self.repack()?;
         }
-        self.shared.lacks_room.store(self.lacks_room(), Ordering::Relaxed);
+        let missing = self.missing_room_bytes();
+        self.shared.missing_room_bytes.store(missing, Ordering::Relaxed);
         Ok(())
     }
 
@@ -76,13 +77,13 @@ impl Committer {
         self.shared.is_full() || self.room_beyond_reserve() > 0 || self.shared.volume().should_trim()
     }
 
-    fn lacks_room(&self) -> bool {
-        self.shared.volume().room() < self.room_beyond_reserve()
+    fn missing_room_bytes(&self) -> u64 {
+        self.room_beyond_reserve().saturating_sub(self.shared.volume().room())
     }
 
     /// Whether the reserve, the log or the tombstones need the space of the free pages.
     fn is_short(&self) -> bool {
-        self.shared.volume().should_trim() || self.lacks_room()
+        self.shared.volume().should_trim() || self.missing_room_bytes() > 0
     }
 
     fn restore_reserve(&self) {
