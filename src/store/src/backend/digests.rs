@@ -29,6 +29,8 @@ use crate::mvcc::version::Version;
 const LONG_BYTES: usize = 1 << 10;
 /// A hash reads the rows of the runs that its two revisions cut, so runs must not be huge.
 const RUN_BYTES_MAX: usize = 256 << 10;
+/// Short rows are gathered up to this size, because each call for a CRC costs as much as several hundred bytes.
+const BUFFER_BYTES: usize = 8 << 10;
 /// The memory of a run. Runs are appended, which leaves the nodes of the map half full.
 const RUN_COST: usize = 2 * size_of::<(RowId, Run)>();
 
@@ -120,7 +122,6 @@ impl RunBuilder {
     /// As in etcd, the input is the row's revision and then its encoded pair.
     fn sum(&mut self, key: &[u8], version: &Version, value: &[u8]) {
         let buffer = &mut self.buffer;
-        buffer.clear();
         buffer.extend_from_slice(&version.main.to_be_bytes());
         buffer.push(b'_');
         buffer.extend_from_slice(&i64::from(version.sub).to_be_bytes());
@@ -130,15 +131,23 @@ impl RunBuilder {
         } else {
             pair::put_message(buffer, key, version, value);
         }
-        self.crc = crc32c::crc32c_append(self.crc, buffer);
-        self.len += buffer.len();
+        if buffer.len() >= BUFFER_BYTES {
+            self.flush();
+        }
         let id = version.row();
         self.open = Some((self.open.map_or(id, |(first, _)| first), id));
+    }
+
+    fn flush(&mut self) {
+        self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
+        self.len += self.buffer.len();
+        self.buffer.clear();
     }
 
     /// Ends the open run, if there is one.
     pub fn cut(&mut self) -> Option<NewRun> {
         let (first, last) = self.open.take()?;
+        self.flush();
         let len = std::mem::take(&mut self.len);
         let digest = Digest::new(std::mem::take(&mut self.crc), len);
         let run = Run { last, digest };
