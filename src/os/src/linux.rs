@@ -192,7 +192,11 @@ pub fn cgroup_memory_bytes() -> Option<u64> {
 }
 
 pub fn anonymous_bytes() -> Option<u64> {
-    stats::size_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon")
+    // Several times a second, so not from `status`, which takes the kernel far longer to print.
+    let statm = fs::read_to_string("/proc/self/statm").ok()?;
+    let mut pages = statm.split(' ').skip(1).map(|pages| pages.parse::<u64>().ok());
+    let (resident, shared) = (pages.next()??, pages.next()??);
+    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
 }
 
 pub fn running_system() -> String {

@@ -11,7 +11,7 @@ use quorate_types::proto::etcdserverpb::RangeRequest;
 
 use super::Limited;
 use super::stored_values::start;
-use crate::support::{RANGE, put_at};
+use crate::support::{RANGE, noise, put_at};
 
 const VALUE_BYTES: usize = 1_000_000;
 
@@ -68,6 +68,41 @@ async fn a_member_survives_a_crowd_of_stalled_gateway_watchers() {
     let _first = [(); 5].map(|()| stall("k", "l"));
     tokio::time::sleep(Duration::from_millis(500)).await;
     let _others = Vec::from_iter((0..KEYS).map(|number| stall(&key(number), "")));
+    tokio::time::sleep(STALL).await;
+    limited.check(&mut own.node);
+}
+
+/// Each kind has memory of its own, and the process must hold all of it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_survives_a_crowd_of_stalled_gateway_clients_of_several_kinds() {
+    const KEYS: usize = 12;
+    requires!(Procfs);
+    let limited = Limited::to_mib(64);
+    let mut own = start(&limited);
+    let rpc = own.node.rpc();
+    for number in 0..KEYS {
+        put_at(&rpc, format!("k{number}"), noise(VALUE_BYTES)).await;
+    }
+    let stall = |number: usize| {
+        let key = BASE64_STANDARD.encode(format!("k{}", number % KEYS));
+        let all = r#""key":"aw==","range_end":"bA==""#;
+        let (path, request) = match number % 4 {
+            0 | 1 => ("/v3/kv/range", format!("{{{all}}}")),
+            2 => (
+                "/v3/watch",
+                format!(r#"{{"create_request":{{{all},"start_revision":1,"prev_kv":true}}}}"#),
+            ),
+            _ if number < 80 => (
+                "/v3/kv/put",
+                format!(r#"{{"key":"{key}","ignore_value":true,"prev_kv":true}}"#),
+            ),
+            _ => ("/v3/maintenance/snapshot", "{}".to_owned()),
+        };
+        let mut client = Exchange::post(own.node.address(), path);
+        client.send(&request);
+        client
+    };
+    let _clients = Vec::from_iter((0..300).map(stall));
     tokio::time::sleep(STALL).await;
     limited.check(&mut own.node);
 }
