@@ -13,7 +13,6 @@ use std::time::Duration;
 use quorate_raft::node::bump_command;
 use quorate_room::ledger::{Ledger, Step};
 use quorate_room::usage::{Resource, Usage};
-use quorate_room::volume::LOG_BYTES_MIN;
 use quorate_runtime::memory_plan::anonymous_bytes;
 use quorate_store::command::Command;
 use quorate_types::proto::etcdserverpb::{AlarmType, CompactionRequest};
@@ -118,11 +117,9 @@ impl Member {
             let mut usage = file(Resource::Volume, volume_bytes, 0);
             // While the others take writes, a demand would compact each of them at once.
             if is_full && (!have_others_room || demand.file_bytes > 0 && revision == settled_revision) {
-                // The history goes, however small, if it may cover what the reserve, the log's smallest segment and the
-                // tombstones lack.
-                let log = if is_log_full { LOG_BYTES_MIN / 2 } else { 0 };
-                let missing = (volume.reserve + log).saturating_sub(volume.spare());
-                usage.demand = missing.max(store.missing_room_bytes()).max(COMMIT_BYTES);
+                // The history goes, however small. What the reserve and the log lack is unknown, because ext4 reports no
+                // free space while root can still write.
+                usage.demand = store.missing_room_bytes().max(COMMIT_BYTES);
                 let committed = store.quota_committed_bytes();
                 usage.history = committed.saturating_sub(store.quota_live_bytes_min());
             }

@@ -78,22 +78,24 @@ async fn a_small_full_volume_takes_writes_again_after_a_partial_delete() {
     });
 }
 
+/// ext4 does not report the last free blocks, which only root may use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_volume_takes_writes_again_after_a_small_delete() {
-    requires!(Mounts);
+    requires!(Mounts, program("mkfs.ext4"));
     let [dir, output] = [TestDir::new(), TestDir::new()];
-    let _small = Tmpfs::mount(dir.path(), 96);
+    let _small = Image::mount("ext4", &output.path().join("ext4"), dir.path(), 160).unwrap();
     let data_dir = format!("--data-dir={}", dir.path().join("data").display());
     let mut node = Node::start(Config::new(binary(), output.path()).flag(&data_dir));
     for number in 0..6 {
-        put_at(&node.rpc(), format!("gone/{number}"), noise(500_000)).await;
+        put_at(&node.rpc(), format!("gone/{number}"), noise(150_000)).await;
     }
     node.terminate();
-    // The volume lacks half of what the delete frees.
+    // The volume lacks a third of what the delete frees, and the reserve far more.
+    fill_up(&dir.path().join("ballast"));
     let reserve = dir.path().join("data/member/store.redb.reserve");
     let reserve = std::fs::File::options().write(true).open(reserve).unwrap();
-    reserve.set_len((64 << 20) - 1_500_000).unwrap();
-    fill_up(&dir.path().join("ballast"));
+    reserve.set_len(60 << 20).unwrap();
+    std::fs::write(dir.path().join("more ballast"), noise(300_000)).unwrap();
     node.restart();
     let rpc = node.rpc();
     assert_eq!(put(&rpc, "before", "1").await.unwrap_err().message(), NO_SPACE);
